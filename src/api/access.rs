@@ -15,7 +15,7 @@ pub mod notes;
 pub mod reach;
 
 pub use first::{FirstToken, new_secret};
-pub(crate) use notes::{Notes, PATH as NOTES_PATH};
+pub use notes::{Notes, PATH as NOTES_PATH};
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ use sha2::{Digest, Sha256};
 use crate::Api;
 use crate::call::Call;
 use crate::dispatch::Origin;
-use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::Route;
 use punctual_base::ids::TokenId;
@@ -34,6 +33,7 @@ use punctual_model::access::{Role, SecretHash, Token};
 use punctual_model::command::Actor;
 use punctual_model::command::outcome::Refusal;
 use punctual_state::resident::Resident;
+use punctual_validate::problem::{Code, Error};
 
 /// Begins every token, so that people and scanners for leaked secrets know one.
 pub const PREFIX: &str = "punctual_";
@@ -279,7 +279,7 @@ fn is_covered(wanted: &str, name: &str) -> bool {
 }
 
 /// Whether `inner` covers no name that `outer` does not. `None` stands for all names.
-pub(crate) fn is_subset(inner: Option<&[String]>, outer: Option<&[String]>) -> bool {
+pub fn is_subset(inner: Option<&[String]>, outer: Option<&[String]>) -> bool {
     let Some(outer) = outer else { return true };
     let is_inside = |name: &String| outer.iter().any(|wanted| is_covered(wanted, name));
     inner.is_some_and(|names| names.iter().all(is_inside))
@@ -344,7 +344,7 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) fn unauthenticated(detail: &str) -> Error {
+pub fn unauthenticated(detail: &str) -> Error {
     Error::new(Code::Unauthenticated, detail)
 }
 
@@ -374,7 +374,7 @@ impl Api {
     }
 
     /// The share that a request uses before it is authenticated. All unknown tokens use one share.
-    pub(crate) fn share_of(&self, credential: Credential) -> Option<Arc<str>> {
+    pub fn share_of(&self, credential: Credential) -> Option<Arc<str>> {
         let Credential::Token(hash) = credential else {
             return None;
         };
@@ -389,11 +389,7 @@ impl Api {
     ///
     /// # Errors
     /// `auth_not_configured`, `unauthenticated`.
-    pub(crate) fn greet(
-        &self,
-        route: Option<&Route>,
-        header: Option<&str>,
-    ) -> Result<Credential, Error> {
+    pub fn greet(&self, route: Option<&Route>, header: Option<&str>) -> Result<Credential, Error> {
         let is_guarded = |route: &&Route| route.right() != Right::Open;
         let guarded = route.filter(is_guarded);
         let found = match header {
@@ -487,7 +483,7 @@ impl Api {
     ///
     /// # Errors
     /// `unauthenticated`.
-    pub(crate) fn still_admits(&self, call: &Call) -> Result<(), Error> {
+    pub fn still_admits(&self, call: &Call) -> Result<(), Error> {
         match call.request.credential {
             Credential::Token(hash)
                 if self.config.login != Login::Off && call.rights.token.is_some() =>
@@ -501,7 +497,7 @@ impl Api {
 }
 
 /// Messages quote logs, so a token must not send them anywhere unless it may read them.
-pub(crate) fn may_define(rights: &Rights) -> Result<(), Error> {
+pub fn may_define(rights: &Rights) -> Result<(), Error> {
     let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
     match rights.sees_payloads() {
         true => Ok(()),
@@ -510,7 +506,7 @@ pub(crate) fn may_define(rights: &Rights) -> Result<(), Error> {
 }
 
 /// Who authors or approves. A token chooses the names of those that it mints, so they count as itself.
-pub(crate) fn person(call: &Call) -> String {
+pub fn person(call: &Call) -> String {
     let parent = call
         .rights
         .token

@@ -8,14 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::{Credential, Rights};
-use crate::body;
-use crate::defaults;
-use crate::issues::{At, Issues};
-use crate::problem::{Code, Error};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::{Actor, Expect};
 use punctual_state::rehearsal::Rehearsal;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_validate::{body, defaults};
 use punctual_wire::limits::{self, Bound};
 
 /// What a caller sent, before it is routed. Header names are in lower case; only those of [`HEADERS`] are kept.
@@ -50,7 +49,7 @@ pub const HEADERS: &[&str] = &[
 
 impl Request {
     /// Whether its `Prefer` header names `preference`. Unknown preferences are ignored, as RFC 7240 asks.
-    pub(crate) fn prefers(&self, preference: &str) -> bool {
+    pub fn prefers(&self, preference: &str) -> bool {
         let lists = self.headers.iter().filter(|(name, _)| name == "prefer");
         let mut wishes = lists.flat_map(|(_, list)| list.split([',', ';']));
         wishes.any(|wish| wish.trim().eq_ignore_ascii_case(preference))
@@ -99,7 +98,7 @@ fn number(query: &[(String, String)], name: &str, bound: &Bound) -> Result<Optio
 }
 
 /// How long a call with this query waits; see [`Call::wait`].
-pub(crate) fn wait(query: &[(String, String)]) -> Result<Millis, Error> {
+pub fn wait(query: &[(String, String)]) -> Result<Millis, Error> {
     let asked = number(query, "wait_ms", &limits::WAIT_MS)?;
     Ok(Millis(asked.unwrap_or(defaults::READ_WAIT_MS)))
 }
@@ -358,7 +357,7 @@ fn body_revision(text: &str) -> Result<Revision, Error> {
     })
 }
 
-pub(crate) fn no_name(what: &str, code: Code, why: &punctual_base::ids::InvalidName) -> Error {
+pub fn no_name(what: &str, code: Code, why: &punctual_base::ids::InvalidName) -> Error {
     Error {
         code,
         ..Error::parameter(format!("path:{what}"), format!("the name {why}"))

@@ -5,21 +5,21 @@
 use std::collections::BTreeMap;
 
 use crate::access::Rights;
-use crate::issues::{At, Issues};
-use crate::problem::Error;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::Reader;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 
 /// The parents that a rule names, if any.
-pub(crate) fn parents_of(rule: &RuleSpec) -> &[ScheduleId] {
+pub fn parents_of(rule: &RuleSpec) -> &[ScheduleId] {
     rule.parents().map_or(&[], |(parents, _)| parents)
 }
 
 /// A schedule, unless it does not exist or the caller cannot access its queue.
-pub(crate) fn visible(
+pub fn visible(
     reader: &Reader<'_>,
     rights: &Rights,
     tenant: TenantNo,
@@ -53,7 +53,7 @@ pub(crate) fn check_parents(
 }
 
 /// Notes that entry `index` of `after_schedules` names no schedule.
-pub(crate) fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
+pub fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
     let detail = format!(
         "the schedule {parent} does not exist in this tenant; create it first, or correct the name"
     );
@@ -63,7 +63,7 @@ pub(crate) fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
 
 /// The length of the longest path of parents above each key of `parents`. Parents that are not keys are ignored, and keys in
 /// or below a cycle are left out.
-pub(crate) fn depths<K: Ord>(parents: &BTreeMap<K, Vec<K>>) -> BTreeMap<&K, u32> {
+pub fn depths<K: Ord>(parents: &BTreeMap<K, Vec<K>>) -> BTreeMap<&K, u32> {
     let mut children: BTreeMap<&K, Vec<&K>> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     let mut level = Vec::new();

@@ -9,12 +9,12 @@ use bincode::Options;
 use serde::Serialize;
 
 use crate::call::Call;
-use crate::defaults;
-use crate::problem::{Code, Error, unwritable};
 use crate::reply::Reply;
 use punctual_base::framing::bincode;
 use punctual_base::width;
 use punctual_state::reader::lists::Size;
+use punctual_validate::defaults;
+use punctual_validate::problem::{Code, Error, unwritable};
 use punctual_wire::{Json, Page, limits};
 
 /// Query parameters that belong to no filter.
@@ -168,7 +168,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 /// A page of what is held in memory, in the order of its names. It ends at a number of bytes too: a name may carry a few
 /// bytes or a thousand weights.
-pub(crate) fn page_of<K: AsRef<str>, T: Serialize>(
+pub fn page_of<K: AsRef<str>, T: Serialize>(
     query: &ListQuery,
     all: impl Iterator<Item = (K, T)>,
 ) -> Result<Reply, Error> {
@@ -201,8 +201,8 @@ pub(crate) fn page_of<K: AsRef<str>, T: Serialize>(
 mod tests {
     use super::*;
     use crate::call::Request;
-    use crate::query::parse_query;
     use punctual_model::command::Actor;
+    use punctual_validate::query::parse_query;
 
     fn call(path: &str, query: &str) -> Call {
         Call {

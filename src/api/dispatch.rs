@@ -21,8 +21,6 @@ use crate::access::reach::check_named;
 use crate::call::{Call, Request};
 use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
-use crate::problem::{Code, Error};
-use crate::query::parse_query;
 use crate::reply::Reply;
 use crate::routes::{Access, Matched, Route};
 use punctual_base::time::Millis;
@@ -30,6 +28,8 @@ use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
 use punctual_model::command::Actor;
 use punctual_raft::BarrierError;
+use punctual_validate::problem::{Code, Error};
+use punctual_validate::query::parse_query;
 
 /// How long a read waits for `min_index` to be applied, and a stale one for a node that was restarted.
 const MIN_INDEX_WAIT: Duration = Duration::from_secs(10);
@@ -311,7 +311,7 @@ impl Api {
     }
 
     /// Waits until this node has applied what a client calls `index`.
-    pub(crate) async fn reach(&self, index: u64) -> Result<(), Error> {
+    pub async fn reach(&self, index: u64) -> Result<(), Error> {
         let raw = index.saturating_sub(self.replica.resident().cluster.index_base);
         match tokio::time::timeout(MIN_INDEX_WAIT, self.consensus.applied(raw)).await {
             Ok(reached) => reached.map(drop).map_err(Error::from),
@@ -348,7 +348,7 @@ impl Api {
     }
 
     /// Refuses more work while the disk of this node, which leads, is nearly full: what is left is for ending work.
-    pub(crate) fn check_disk(&self) -> Result<(), Error> {
+    pub fn check_disk(&self) -> Result<(), Error> {
         let reserve = self.config.disk_reserve;
         let Some(free) = (self.free_bytes)().filter(|free| *free < reserve) else {
             return Ok(());

@@ -14,9 +14,9 @@ mod queue;
 mod schedule;
 mod workers;
 
-pub(crate) use execution::{brief, explain_execution};
-pub(crate) use queue::explain_queue;
-pub(crate) use schedule::explain_schedule;
+pub use execution::{brief, explain_execution};
+pub use queue::explain_queue;
+pub use schedule::explain_schedule;
 
 use crate::Api;
 use crate::access::Rights;

@@ -17,11 +17,11 @@ use crate::access::{self, Credential};
 use crate::call::Request;
 use crate::dispatch::Origin;
 use crate::idempotency::fingerprint;
-use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use punctual_base::framing::bincode;
 use punctual_base::time::Timestamp;
 use punctual_raft::ForwardHandler;
+use punctual_validate::problem::{Code, Error};
 
 /// First byte of both messages; a change of their layout is a new number.
 const FORMAT: u8 = 1;
@@ -180,7 +180,7 @@ impl ForwardHandler for Forwarded {
 ///
 /// Behind a proxy or a tunnel, the address in `X-Leader` may lead to another cluster. A forwarded response and the leader's
 /// own `/readyz` carry the same value, so a client can check the address before it sends its token there.
-pub(crate) fn with_leader_id(api: &Api, reply: Reply, term: u64) -> Reply {
+pub fn with_leader_id(api: &Api, reply: Reply, term: u64) -> Reply {
     let cluster = api.replica.resident().cluster.id;
     if cluster == 0 {
         return reply;

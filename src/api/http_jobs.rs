@@ -7,11 +7,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::Api;
-use crate::convert::{http_call, notify};
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, TenantId};
 use punctual_model::notice::Notify;
 use punctual_model::schedule::JobTemplate;
+use punctual_validate::convert::{http_call, notify};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning};
 
 /// Checking an item may read secret files, so only this many items with requests are checked in a batch or plan.
@@ -21,13 +21,13 @@ const SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of a submission or schedule that describe HTTP requests.
 #[derive(serde::Deserialize)]
-pub(crate) struct Requests {
+pub struct Requests {
     http: Option<HttpCall>,
     notify: Option<wire::Notify>,
 }
 
 impl Requests {
-    pub(crate) fn of_submission(body: &wire::SubmitExecution) -> Self {
+    pub fn of_submission(body: &wire::SubmitExecution) -> Self {
         let long_form = || long_form(body.kind.as_deref(), &body.payload);
         Self {
             http: body.http.clone().or_else(long_form),
@@ -35,7 +35,7 @@ impl Requests {
         }
     }
 
-    pub(crate) fn of_schedule(body: &wire::Schedule) -> Self {
+    pub fn of_schedule(body: &wire::Schedule) -> Self {
         let long_form = || long_form(body.kind.as_deref(), body.payload.as_ref()?);
         Self {
             http: body.http.clone().or_else(long_form),
@@ -74,7 +74,7 @@ pub fn set_http_worker(api: &Api, worker: Option<Arc<dyn HttpWorker>>) {
 }
 
 /// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
-pub(crate) fn http_worker_runs(api: &Api) -> Option<bool> {
+pub fn http_worker_runs(api: &Api) -> Option<bool> {
     Some(api.http_worker.get()?.as_ref()?.is_running())
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate)
 }
 
 /// The same for a submission or schedule as it was sent.
-pub(crate) fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warning> {
+pub fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warning> {
     let notification = requests
         .notify
         .as_ref()
@@ -107,7 +107,7 @@ pub(crate) fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Ve
 }
 
 /// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
-pub(crate) fn warnings_about_items<'a, N: Display>(
+pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
     items: impl Iterator<Item = (&'a str, N, Requests)>,
 ) -> Vec<Warning> {
@@ -123,7 +123,7 @@ pub(crate) fn warnings_about_items<'a, N: Display>(
 }
 
 /// The same for the schedules that a plan puts on this cluster.
-pub(crate) fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
+pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
     let is_own =
         |m: &&wire::Manifest| m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none();
     let mut warnings = warnings_about_items(
@@ -148,11 +148,7 @@ pub(crate) fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<
 }
 
 /// Warnings about notifications that are sent over HTTP or to channels.
-pub(crate) fn notification_warnings(
-    api: &Api,
-    tenant: &str,
-    notify: Option<&Notify>,
-) -> Vec<Warning> {
+pub fn notification_warnings(api: &Api, tenant: &str, notify: Option<&Notify>) -> Vec<Warning> {
     let call = notify.and_then(|notify| notify::shown(notify, false).http);
     let mut warnings = call.map_or_else(Vec::new, |call| {
         request_warnings(api, tenant, "notify.http", &call)
@@ -183,7 +179,7 @@ fn missing_channels<'a>(
 }
 
 /// Why this node could not deliver to a channel.
-pub(crate) fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
+pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
     match api.http_worker.get() {
         Some(Some(worker)) => worker.check_channel(tenant, channel),
         Some(None) if lacks_channel_senders(api) => vec![Warning {
@@ -196,7 +192,7 @@ pub(crate) fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel)
 }
 
 /// Whether the leader knows that no node delivers to channels.
-pub(crate) fn lacks_channel_senders(api: &Api) -> bool {
+pub fn lacks_channel_senders(api: &Api) -> bool {
     http_worker_runs(api).is_none() && lacks_http_workers(api)
 }
 

@@ -19,16 +19,16 @@ use sha2::{Digest, Sha256};
 
 use crate::Api;
 use crate::actions::Purpose;
-use crate::body::{canonical, canonical_of};
 use crate::call::Call;
-use crate::issues::{At, Issues};
-use crate::problem::{Code, Error};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_leader::Answer;
 use punctual_model::command::Idempotency;
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome};
+use punctual_validate::body::{canonical, canonical_of};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 
 /// Keys of requests that this node is carrying out.

@@ -1,9 +1,8 @@
-//! The HTTP API.
+//! The core of the API: the path of every request, from routing to the log.
 //!
-//! Purpose: thin handlers over [`actions`] (writes) and reads of the replica; problem answers; the OpenAPI document and
-//! the docs page. Callers: `node` starts [`server`]; the console asks [`Api::answer`].
-//! Reading order: [`routes`] (the table that router and document share), [`call`] (one request), [`dispatch`] (which
-//! node answers), [`access`] (who may), then the handlers by area.
+//! The crate `http` reads a request and passes it to [`Api::answer`]. [`dispatch`] decides which node handles it, [`access`]
+//! checks the caller, and a handler from the table of [`routes`] runs. The handlers are in the crates `handlers` and
+//! `control`. They write through [`actions`] and read through [`reads`].
 
 #![cfg_attr(
     test,
@@ -18,44 +17,26 @@
 
 pub mod access;
 pub mod actions;
-mod additions;
-pub mod body;
 pub mod call;
-mod chains;
-pub mod control;
-pub mod convert;
+pub mod chains;
 pub mod cursor;
-mod deadline;
-mod defaults;
 pub mod disk;
 pub mod dispatch;
-mod explain;
+pub mod explain;
 pub mod forward;
-pub mod handlers;
 pub mod http_jobs;
 pub mod idempotency;
-pub mod issues;
+pub mod leases;
 pub mod locks;
-mod logs;
+pub mod logs;
 pub mod members;
 pub mod metrics;
-mod offload;
-pub mod openapi;
+pub mod offload;
 pub mod pages;
-pub mod problem;
-pub mod query;
 pub mod reads;
 pub mod reply;
 pub mod routes;
-pub mod server;
-mod shares;
-pub mod strict;
-pub mod tls;
-
-#[cfg(test)]
-mod testing;
-#[cfg(test)]
-mod tests;
+pub mod shares;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -68,9 +49,9 @@ use crate::idempotency::UnderWay;
 use crate::locks::Locks;
 use crate::metrics::Metrics;
 use crate::pages::Pages;
-use crate::routes::Routes;
-use crate::tls::Tls;
+use crate::routes::{Route, Routes};
 use punctual_base::rt::Runtime;
+use punctual_base::time::Timestamp;
 use punctual_leader::Leader;
 use punctual_leader::compiler::Compiler;
 use punctual_oidc::{People, Sso};
@@ -113,13 +94,15 @@ pub struct Parts {
     pub runtime: Arc<dyn Runtime>,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// What clients and other nodes are shown: metrics say when the first runs out.
-    pub tls: Vec<Arc<Tls>>,
+    /// When the first of the node's certificates expires; `None` without TLS.
+    pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
+    /// The endpoints.
+    pub routes: Vec<Route>,
     /// Settings.
     pub config: ApiConfig,
 }
 
-/// The API of one node; its public fields are its [`Parts`].
+/// The state that all requests of a node share.
 pub struct Api {
     pub leader: Arc<Leader>,
     pub consensus: Arc<dyn Consensus>,
@@ -127,27 +110,27 @@ pub struct Api {
     pub forward: Arc<dyn Forward>,
     pub runtime: Arc<dyn Runtime>,
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    pub tls: Vec<Arc<Tls>>,
+    pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
     pub config: ApiConfig,
-    compiler: Compiler,
-    routes: Routes,
-    document: OnceLock<Bytes>,
-    metrics: Metrics,
+    pub compiler: Compiler,
+    pub routes: Routes,
+    pub document: OnceLock<Bytes>,
+    pub metrics: Metrics,
     under_way: UnderWay,
-    locks: Locks,
-    logs: logs::Logs,
-    access: access::Notes,
+    pub locks: Locks,
+    pub logs: logs::Logs,
+    pub access: access::Notes,
     /// Places for backups on their way.
-    backups: Arc<Semaphore>,
-    shares: shares::Shares,
+    pub backups: Arc<Semaphore>,
+    pub shares: shares::Shares,
     /// Threads for expensive requests.
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
-    sso: OnceLock<Sso>,
+    pub sso: OnceLock<Sso>,
     /// Has one more reference for each request that is changing members.
     member_changes: Arc<()>,
-    expects_backups: AtomicBool,
+    pub expects_backups: AtomicBool,
     stopping: AtomicBool,
     stop_told: Notify,
 }
@@ -156,7 +139,7 @@ impl Api {
     /// Over its parts.
     #[must_use]
     pub fn new(parts: Parts) -> Arc<Self> {
-        let routes = Routes::new(handlers::all());
+        let routes = Routes::new(parts.routes);
         Arc::new(Self {
             leader: parts.leader,
             consensus: parts.consensus,
@@ -165,7 +148,7 @@ impl Api {
             runtime: parts.runtime,
             compiler: Compiler::default(),
             free_bytes: parts.free_bytes,
-            tls: parts.tls,
+            certificate_expiry: parts.certificate_expiry,
             shares: shares::Shares::new(parts.config.waiting_max),
             config: parts.config,
             metrics: Metrics::new(&routes),
@@ -217,7 +200,7 @@ impl Api {
     }
 
     /// What answers at `path`, if it is a page.
-    pub(crate) fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
+    pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
         self.pages.get().filter(|pages| pages.has(path))
     }
 
@@ -251,12 +234,6 @@ impl Api {
         }
     }
 
-    /// The OpenAPI document, made when it is first asked for.
-    fn document(&self) -> &Bytes {
-        let make = || Bytes::from(openapi::document(&self.routes, self.config.version));
-        self.document.get_or_init(make)
-    }
-
     /// From now on `/readyz` says that the node stops, and requests that wait for work or a result are told to go
     /// elsewhere. Others in hand are finished.
     pub fn begin_stop(&self) {
@@ -265,7 +242,7 @@ impl Api {
     }
 
     /// Resolves when the stop has begun.
-    async fn stop_begun(&self) {
+    pub async fn stop_begun(&self) {
         let mut told = std::pin::pin!(self.stop_told.notified());
         // Listening before looking, so that a stop between the two is not missed.
         told.as_mut().enable();
@@ -274,12 +251,12 @@ impl Api {
         }
     }
 
-    fn is_stopping(&self) -> bool {
+    pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
     }
 
     /// A draw for backoff jitter.
-    fn draw(&self) -> u32 {
+    pub fn draw(&self) -> u32 {
         // The low half: the result is uniform over u32 whatever the upper bits are.
         u32::try_from(self.runtime.random_u64() & u64::from(u32::MAX)).unwrap_or(0)
     }

@@ -3,9 +3,9 @@
 //! Callers: `handlers::logs` and `handlers::leases`. Logs have the lowest priority: [`rates`] sheds them and [`write`]
 //! compresses them before anything is proposed.
 
-pub(crate) mod rates;
-pub(crate) mod read;
-pub(crate) mod write;
+pub mod rates;
+pub mod read;
+pub mod write;
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use punctual_wire::limits;
 
 /// What a node keeps in memory for logs.
 #[derive(Debug)]
-pub(crate) struct Logs {
+pub struct Logs {
     rates: Mutex<rates::Rates>,
     /// Limits the bytes that wait in front of other writes.
     in_flight: Semaphore,
-    pub(crate) readers: Arc<Pool>,
+    pub readers: Arc<Pool>,
 }
 
 impl Default for Logs {

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LEVEL: u16 = 3;
 
 /// A request that changes members. While one exists, the background task leaves the records to it.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     api: &'a Api,
     call: &'a Call,
     _in_progress: Arc<()>,
@@ -26,12 +26,12 @@ pub(crate) struct Change<'a> {
 
 impl Change<'_> {
     /// Records the changes so far under the caller's name.
-    pub(crate) async fn record(&self) {
+    pub async fn record(&self) {
         record_members(self.api, Some(self.call), None).await;
     }
 
     /// Records a removal ahead of time. A leader that has removed itself can no longer write.
-    pub(crate) async fn record_removal_of(&self, node: u64) {
+    pub async fn record_removal_of(&self, node: u64) {
         record_members(self.api, Some(self.call), Some(node)).await;
     }
 }
@@ -47,7 +47,7 @@ pub async fn audit_members(api: Arc<Api>) {
 }
 
 /// Starts a change by `call`. Earlier changes are recorded first, so that they do not get the caller's name.
-pub(crate) async fn change_members<'a>(api: &'a Api, call: &'a Call) -> Change<'a> {
+pub async fn change_members<'a>(api: &'a Api, call: &'a Call) -> Change<'a> {
     let change = Change {
         api,
         call,

@@ -5,11 +5,7 @@
 //! of series is bounded: routes, problem codes, members, and the first queues; no id of a schedule or execution is ever
 //! a label.
 
-pub mod aliases;
-mod backlog;
-pub mod control;
-pub(crate) mod node;
-
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus_client::collector::Collector;
@@ -18,10 +14,11 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::problem::Code;
 use crate::routes::Routes;
 use punctual_base::time::Millis;
 use punctual_leader::metric::{Figure, Kind, Value};
+use punctual_validate::problem::Code;
+use punctual_wire::FullSummary;
 
 /// Upper bounds of the latency buckets, in seconds.
 const BOUNDS: [f64; 10] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5, 20.0];
@@ -29,6 +26,9 @@ const BOUNDS: [f64; 10] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5
 const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 /// The route of requests that lead to none.
 const NO_ROUTE: &str = "none";
+
+/// The latest summary of the control plane, and until when it is valid on the monotonic clock.
+type Counted = parking_lot::Mutex<(Arc<FullSummary>, u64)>;
 
 punctual_leader::metrics! {
     /// Metrics that every node has of itself.
@@ -130,7 +130,7 @@ pub struct Metrics {
     answers: Vec<Answers>,
     /// By place in [`Code::ALL`].
     refusals: [AtomicU64; Code::ALL.len()],
-    counted: control::Counted,
+    pub counted: Counted,
 }
 
 impl Metrics {
@@ -145,7 +145,7 @@ impl Metrics {
         });
         Self {
             answers: answers.collect(),
-            counted: control::Counted::default(),
+            counted: Counted::default(),
             refusals: std::array::from_fn(|_| AtomicU64::new(0)),
         }
     }
@@ -173,7 +173,7 @@ impl Metrics {
         }
     }
 
-    fn list(&self) -> Vec<Figure> {
+    pub fn list(&self) -> Vec<Figure> {
         let whole = |count: &AtomicU64| Value::Whole(count.load(Ordering::Relaxed));
         let mut all = Vec::new();
         for (code, count) in Code::ALL.iter().zip(&self.refusals) {

@@ -15,11 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
-use crate::deadline::Computing;
-use crate::problem::{Code, Error};
 use crate::routes::Route;
 use punctual_base::rt::blocking;
 use punctual_base::time::corrections::Corrections;
+use punctual_validate::deadline::Computing;
+use punctual_validate::problem::{Code, Error};
 
 /// Threads for all callers together. The leader reads the store on the same thread pool, so this stays well below its size.
 pub(crate) const THREADS: usize = 64;
@@ -35,15 +35,15 @@ tokio::task_local! {
 
 /// Whose threads a request uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
-    pub(crate) name: String,
+pub struct Caller {
+    pub name: String,
     /// It changes nothing, so it may be rejected at any step.
     only_reads: bool,
 }
 
 impl Caller {
     /// A tenant's tokens count as one caller. Any other token counts once for each tenant that it asks about.
-    pub(crate) fn of(route: &Route, call: &Call) -> Self {
+    pub fn of(route: &Route, call: &Call) -> Self {
         let mut name = match &call.rights.share {
             Some(share) => share.to_string(),
             None => format!("{} {}", crate::access::person(call), call.part("tenant")),
@@ -59,12 +59,12 @@ impl Caller {
     }
 
     /// Charges the [`Api::long_read`]s of `work` to this caller.
-    pub(crate) fn pays_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+    pub fn pays_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
 
     /// For a task that outlives its request and cannot be rejected any more.
-    pub(crate) fn current() -> Self {
+    pub fn current() -> Self {
         Self {
             name: CALLER
                 .try_with(|caller| caller.name.clone())
@@ -110,7 +110,7 @@ impl Api {
     ///
     /// # Errors
     /// `too_many_requests` before the first step, and the errors of `work`.
-    pub(crate) async fn offload<T>(
+    pub async fn offload<T>(
         &self,
         caller: &Caller,
         work: impl Future<Output = Result<T, Error>>,

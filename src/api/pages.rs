@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use axum::http::request::Parts;
 use futures::future::BoxFuture;
 
 use crate::Api;
@@ -27,22 +26,6 @@ pub struct Visit {
     pub is_refresh: bool,
 }
 
-impl Visit {
-    /// Of a request and the head that it came with.
-    pub(crate) fn new(request: Request, head: &Parts) -> Self {
-        let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
-        // Over HTTP/2, browsers send each cookie in a header of its own.
-        let cookies = head.headers.get_all("cookie").iter();
-        let cookies: Vec<&str> = cookies.filter_map(|value| value.to_str().ok()).collect();
-        Self {
-            cookies: cookies.join("; "),
-            has_origin: text("origin").is_some(),
-            is_refresh: text("sec-fetch-dest") == Some("empty"),
-            request,
-        }
-    }
-}
-
 /// What answers people.
 pub trait Pages: Send + Sync {
     /// Whether a path is one of theirs.
@@ -50,18 +33,4 @@ pub trait Pages: Send + Sync {
 
     /// Answers a visit.
     fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply>;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cookies_from_several_headers_are_joined() {
-        let request = axum::http::Request::builder()
-            .header("cookie", "a=1")
-            .header("cookie", "b=2");
-        let (head, ()) = request.body(()).unwrap().into_parts();
-        assert_eq!(Visit::new(Request::default(), &head).cookies, "a=1; b=2");
-    }
 }

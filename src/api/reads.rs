@@ -5,13 +5,11 @@
 
 use std::sync::Arc;
 
-use crate::Api;
 use crate::actions::schedules::upcoming;
 use crate::call::Call;
-use crate::convert::{chain, execution, lease, queue, rule, schedule};
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
-use crate::problem::{Code, Error};
+use crate::{Api, leases as lease};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Timestamp, duration};
@@ -24,6 +22,8 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
 use punctual_state::reader::{Found, Reader};
 use punctual_state::resident::Resident;
+use punctual_validate::convert::{chain, execution, queue, rule, schedule};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 /// Open executions of a schedule whose states one answer looks up.

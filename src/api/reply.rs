@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::problem::{Code, Error, unwritable};
 use punctual_base::ids::Revision;
 use punctual_model::command::outcome::Written;
+use punctual_validate::problem::{Code, Error, unwritable};
 
 /// The media type of almost every answer.
 pub const JSON: &str = "application/json";

@@ -14,9 +14,9 @@ use utoipa::{PartialSchema, ToSchema};
 use crate::Api;
 use crate::access::Right;
 use crate::call::{Call, wait};
-use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use punctual_base::time::Millis;
+use punctual_validate::problem::{Code, Error};
 
 pub use matching::{Matched, Routes};
 
@@ -27,12 +27,13 @@ pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>
 pub type Guard = fn(&Api, &Call) -> Result<(), Error>;
 
 /// Makes a [`Handler`] of an async function.
+#[macro_export]
 macro_rules! handler {
     ($function:path) => {
         |api, call| Box::pin($function(api, call))
     };
 }
-pub(crate) use handler;
+pub use handler;
 
 /// Who may answer a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

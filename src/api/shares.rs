@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::call::Call;
-use crate::problem::{Code, Error, LimitMet};
 use punctual_base::time::Millis;
 use punctual_base::width;
+use punctual_validate::problem::{Code, Error, LimitMet};
 use punctual_wire::limits::{self, Bound};
 
 /// Idle callers are forgotten when a limit knows at least this many.
@@ -21,7 +21,7 @@ const SWEEP_FROM: usize = 1_024;
 
 /// A capacity that all tenants share.
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub struct Pool {
     /// What it counts, for errors.
     what: &'static str,
     limit: u64,
@@ -36,13 +36,13 @@ struct Usage {
 
 /// One unit of a [`Pool`], until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub struct Slot {
     pool: Arc<Pool>,
     share: Option<Arc<str>>,
 }
 
 impl Pool {
-    pub(crate) fn new(what: &'static str, limit: usize) -> Arc<Self> {
+    pub fn new(what: &'static str, limit: usize) -> Arc<Self> {
         Arc::new(Self {
             what,
             limit: width::to_u64(limit),
@@ -54,7 +54,7 @@ impl Pool {
     ///
     /// # Errors
     /// `too_many_requests`.
-    pub(crate) fn take(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<Slot, Error> {
+    pub fn take(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<Slot, Error> {
         let (what, mut usage) = (self.what, self.usage.lock());
         if usage.total >= self.limit {
             let detail = format!(
@@ -82,10 +82,7 @@ impl Pool {
     }
 
     /// Like [`Pool::take`], for a capacity that is enforced elsewhere: only callers with a share are counted.
-    pub(crate) fn take_share(
-        self: &Arc<Self>,
-        share: Option<&Arc<str>>,
-    ) -> Result<Option<Slot>, Error> {
+    pub fn take_share(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<Option<Slot>, Error> {
         share.map(|share| self.take(Some(share))).transpose()
     }
 }
@@ -119,7 +116,7 @@ fn too_many(bound: &Bound, limit: u64, detail: String) -> Error {
 
 /// A limit that applies to each caller separately. Requests of one caller are served in order of arrival.
 #[derive(Debug)]
-pub(crate) struct PerCaller {
+pub struct PerCaller {
     /// What it counts, for errors.
     what: &'static str,
     bound: &'static Bound,
@@ -127,7 +124,7 @@ pub(crate) struct PerCaller {
 }
 
 impl PerCaller {
-    pub(crate) fn new(what: &'static str, bound: &'static Bound) -> Self {
+    pub fn new(what: &'static str, bound: &'static Bound) -> Self {
         Self {
             what,
             bound,
@@ -162,11 +159,7 @@ impl PerCaller {
     ///
     /// # Errors
     /// `too_many_requests` after `tenant_wait_ms`.
-    pub(crate) async fn take(
-        &self,
-        caller: &str,
-        amount: usize,
-    ) -> Result<OwnedSemaphorePermit, Error> {
+    pub async fn take(&self, caller: &str, amount: usize) -> Result<OwnedSemaphorePermit, Error> {
         let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
         let taken = tokio::time::timeout(patience, self.wait_for(caller, amount)).await;
         taken.ok().flatten().ok_or_else(|| {
@@ -183,7 +176,7 @@ impl PerCaller {
     ///
     /// # Errors
     /// As [`PerCaller::take`].
-    pub(crate) async fn pace(
+    pub async fn pace(
         &self,
         call: &Call,
         items: usize,
@@ -198,15 +191,15 @@ impl PerCaller {
 
 /// The limits that apply after a request was authenticated, on the node that handles it.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub struct Shares {
     /// Includes the requests that other nodes forward.
-    pub(crate) waiting: Arc<Pool>,
-    pub(crate) consumers: Arc<Pool>,
-    pub(crate) threads: PerCaller,
-    pub(crate) dry_runs: PerCaller,
-    pub(crate) writes: PerCaller,
+    pub waiting: Arc<Pool>,
+    pub consumers: Arc<Pool>,
+    pub threads: PerCaller,
+    pub dry_runs: PerCaller,
+    pub writes: PerCaller,
     /// Apart from `writes`, so that a tenant's renewals do not wait behind its own batches.
-    pub(crate) reports: PerCaller,
+    pub reports: PerCaller,
 }
 
 impl Shares {

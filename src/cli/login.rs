@@ -22,10 +22,10 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
-use punctual_api::query::parse_query;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_client::{ApiToken, Client};
 use punctual_oidc::Attempt;
+use punctual_validate::query::parse_query;
 use punctual_wire::{NewToken, RedeemCode};
 
 /// How long a person has to sign in.

@@ -145,7 +145,7 @@ impl Filter {
 }
 
 fn state(word: &str) -> Result<ExecutionState, String> {
-    punctual_api::convert::filters::state_filter(word)
+    punctual_validate::convert::filters::state_filter(word)
         .ok_or_else(|| format!("use running, failed or one of {}", ExecutionState::words()))
 }
 

@@ -16,8 +16,8 @@ use crate::pointers::at;
 use crate::session;
 use crate::show::is_local;
 use crate::visitor::{Refused, Target, Visitor, read};
-use punctual_api::query::parse_query;
 use punctual_api::reply::Reply;
+use punctual_validate::query::parse_query;
 use punctual_wire::{
     FieldError, FullSchedule, Json, NextOccurrence, Operation, Page, Problem, Warning,
 };

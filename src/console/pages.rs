@@ -95,7 +95,7 @@ async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, R
 }
 
 fn decoded(part: &str) -> String {
-    punctual_api::query::percent_decode(part).unwrap_or_default()
+    punctual_validate::query::percent_decode(part).unwrap_or_default()
 }
 
 /// A page as an answer.

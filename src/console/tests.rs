@@ -1,10 +1,10 @@
 //! What pages are made of. Pages themselves are asked of a real node (`tests/console.rs`) and looked at in a browser
 //! (`scripts/check-console`).
 
-use punctual_api::problem::Code;
 use punctual_api::routes::Routes;
-use punctual_api::{handlers, openapi};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_handlers::{self as handlers, openapi};
+use punctual_validate::problem::Code;
 use punctual_wire::Json;
 
 use crate::actions::{Action, Kind, Source};

@@ -15,11 +15,11 @@ use punctual_api::access::{Credential, hash};
 use punctual_api::call::Request;
 use punctual_api::dispatch::Origin;
 use punctual_api::pages::Visit;
-use punctual_api::problem::Code;
-use punctual_api::query::parse_query;
 use punctual_api::reply::Reply;
 use punctual_api::routes::{Access, Matched};
 use punctual_base::time::Timestamp;
+use punctual_validate::problem::Code;
+use punctual_validate::query::parse_query;
 use punctual_wire::Problem;
 
 /// Why there is no page.

@@ -24,13 +24,14 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::Value;
 
-use punctual_api::convert::{rule::RuleContext, schedule::definition};
-use punctual_api::issues::{At, Issues};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::text;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_crontab::{Plan, Refusal};
+use punctual_validate::convert::rule::RuleContext;
+use punctual_validate::convert::schedule::definition;
+use punctual_validate::issues::{At, Issues};
 
 mod account;
 mod eventbridge;

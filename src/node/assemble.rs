@@ -26,13 +26,14 @@ use punctual_api::access::FirstToken;
 use punctual_api::access::first::tend_access;
 use punctual_api::forward::{self, Forwarded};
 use punctual_api::members::audit_members;
-use punctual_api::{Api, Parts, server};
+use punctual_api::{Api, Parts};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
 use punctual_client::worker::Shutdown;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
+use punctual_http as server;
 use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::{Leader, LeaderParts};
@@ -90,6 +91,7 @@ pub(super) async fn serve(
     });
     let reserve = config.disk_reserve.unwrap_or(0);
     let _upkeep = start_upkeep((data, reserve), &replica, &raft, &rt);
+    let certificates = tls.all();
     let api = Api::new(Parts {
         leader,
         consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
@@ -97,7 +99,10 @@ pub(super) async fn serve(
         forward: Arc::clone(&raft.node) as Arc<dyn Forward>,
         runtime: Arc::clone(&rt),
         free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
-        tls: tls.all(),
+        certificate_expiry: Box::new(move || {
+            certificates.iter().filter_map(|tls| tls.ends_at()).min()
+        }),
+        routes: punctual_handlers::all(),
         config: api_config(&config, reserve),
     });
     api.trust(issuers);

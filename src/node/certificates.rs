@@ -5,9 +5,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use punctual_api::tls::{CertificateFiles, Tls};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_config::{Problem, ServeConfig, TlsConfig};
+use punctual_http::tls::{CertificateFiles, Tls};
 
 /// `None`: that port speaks no TLS.
 pub(super) struct Certificates {

@@ -18,13 +18,13 @@ use serde_json::{Value, json};
 
 use message::{Message, Notification, Tone};
 use punctual_api::Api;
-use punctual_api::convert::channel::{self, MailServer, whole_secret};
 use punctual_base::ids::{ChannelId, ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_client::worker::http::{Delivery, HttpHandler};
 use punctual_client::worker::{Outcome, Work};
 use punctual_model::notice::{Memory, NoticeEvent, has_problem};
+use punctual_validate::convert::channel::{self, MailServer, whole_secret};
 use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning};
 
 /// Time limit for one request or one email.

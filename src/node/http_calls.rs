@@ -107,7 +107,7 @@ impl HttpCalls {
     ) -> Result<Option<Self>, Error> {
         let wanted = &config.http_calls;
         if !wanted.enabled {
-            set_http_worker(&api, None);
+            set_http_worker(api, None);
             return Ok(None);
         }
         let mut handler = HttpHandler::new(places(config))?;
@@ -124,7 +124,7 @@ impl HttpCalls {
             places: Semaphore::new(width::to_usize(wanted.slots.into())),
             is_running: AtomicBool::new(true),
         });
-        set_http_worker(&api, Some(Arc::clone(&making) as _));
+        set_http_worker(api, Some(Arc::clone(&making) as _));
         let mut settings = Settings::for_queues(["*"]);
         settings.slots = wanted.slots;
         settings.drain_timeout = Some(LAST_CALLS);

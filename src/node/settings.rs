@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use punctual_api::ApiConfig;
 use punctual_api::access::Login;
-use punctual_api::server::ServerConfig;
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_config::{PeerConfig, ServeConfig};
+use punctual_http::ServerConfig;
 use punctual_leader::LeaderSettings;
 use punctual_leader::clock::ClockBounds;
 use punctual_raft::{NodeAddress, RaftSettings};

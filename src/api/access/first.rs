@@ -66,7 +66,7 @@ pub async fn tend_access(api: Arc<Api>, first: FirstToken) {
 }
 
 /// Whether somebody can administer the cluster. At first nobody can, until all nodes have said that they read tokens.
-pub(crate) fn has_admin(api: &Api) -> bool {
+pub fn has_admin(api: &Api) -> bool {
     let now = api.leader.now();
     let resident = api.replica.resident();
     let mut tokens = resident.tokens.values();

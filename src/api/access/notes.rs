@@ -13,16 +13,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Rights;
-use crate::Api;
 use crate::call::Request;
-use crate::forward;
-use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::Route;
+use crate::{Api, forward};
 use punctual_base::ids::TokenId;
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_model::command::{Actor, Command, Envelope};
+use punctual_validate::problem::{Code, Error};
 
 /// How fine `last_used_at` is.
 const USE_STEP: Millis = Millis::hours(1);
@@ -33,10 +32,10 @@ const DENIALS_MAX: usize = 20;
 /// Unknown tokens a second that are looked into.
 const FAILURES_MAX: u32 = 50;
 /// Where a node takes the notes of another. No client reaches it: the table of calls does not know it.
-pub(crate) const PATH: &str = "/peers/access-notes";
+pub const PATH: &str = "/peers/access-notes";
 
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub struct Notes {
     pending: Mutex<Pending>,
     failures: Mutex<(u64, u32)>,
     denied: AtomicU64,
@@ -62,7 +61,7 @@ impl Notes {
     }
 
     /// Calls denied by this node.
-    pub(crate) fn denied(&self) -> u64 {
+    pub fn denied(&self) -> u64 {
         self.denied.load(Ordering::Relaxed)
     }
 
@@ -117,7 +116,7 @@ pub(super) fn note_use(api: &Api, rights: &Rights) {
     }
 }
 
-pub(crate) fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
+pub fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
     api.access.denied.fetch_add(1, Ordering::Relaxed);
     let name = match actor {
         Actor::Named(name) => name.clone(),

@@ -7,8 +7,6 @@ use super::{Right, Rights, is_subset};
 use crate::Api;
 use crate::access::notes::note_denial;
 use crate::call::Call;
-use crate::convert::audit::Parts;
-use crate::problem::Error;
 use crate::reads::tenant_no;
 use crate::routes::Route;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantId, TenantNo, WorkerId};
@@ -19,6 +17,8 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::lease::Lease;
 use punctual_model::schedule::Schedule;
 use punctual_state::resident::Resident;
+use punctual_validate::convert::audit::Parts;
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 impl Rights {

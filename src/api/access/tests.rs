@@ -1,10 +1,6 @@
 //! Tokens as texts, and what they cover.
 
 use super::*;
-use crate::testing::Node;
-use punctual_model::access::{TokenSecret, TokenSpec};
-use punctual_model::command::admin::{AdminCommand, PutToken};
-use punctual_model::command::{Command, Envelope, Expect};
 
 const TOKEN: &str = "punctual_00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
@@ -61,34 +57,4 @@ fn unknown_tokens_are_looked_into_a_bounded_number_of_times() {
     let let_in = (0..1_000).filter(|_| notes.may_fail(now)).count();
     assert!((1..100).contains(&let_in), "{let_in}");
     assert!(notes.may_fail(Millis(6_000)));
-}
-
-impl Node {
-    /// Gives the node an admin token, which it answers.
-    pub(crate) async fn first_token(&self) -> String {
-        self.settled().await;
-        let token = new_secret(self.api.runtime.as_ref()).expect("random numbers");
-        let spec = TokenSpec {
-            secrets: vec![TokenSecret {
-                hash: hash(&token),
-                until: None,
-            }],
-            roles: vec![Role::Admin],
-            tenants: None,
-            queues: None,
-            sees_payloads: true,
-            collections: Vec::new(),
-            providers: Vec::new(),
-            parent: None,
-            expires_at: None,
-        };
-        let put = AdminCommand::PutToken(PutToken {
-            token: TokenId::new("root").expect("a name"),
-            spec,
-            expect: Expect::Absent,
-        });
-        let put = Envelope::leader(Command::Admin(put));
-        self.api.leader.submit(vec![put]).await.expect("it leads");
-        token
-    }
 }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{Done, Purpose};
 use crate::call::Call;
-use crate::convert::queue::defaults_out;
-use crate::problem::Error;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, PauseScope, SetPause};
 use punctual_model::policy::PauseInfo;
+use punctual_validate::convert::queue::defaults_out;
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 /// Carries a command about the cluster, a tenant, a queue or a key, one at a time for each object.
-pub(crate) async fn administer(
+pub async fn administer(
     api: &Arc<Api>,
     call: &Call,
     object: String,
@@ -35,7 +35,7 @@ pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueD
 }
 
 /// Pauses something, or lets it go on.
-pub(crate) async fn set_pause(
+pub async fn set_pause(
     api: &Arc<Api>,
     call: &Call,
     scope: PauseScope,

@@ -5,9 +5,6 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{self, Done, Purpose};
 use crate::call::Call;
-use crate::convert::{labels, queue_name};
-use crate::issues::{At, Issues};
-use crate::problem::Error;
 use crate::reads::tenant_no;
 use punctual_base::ids::{ExecutionId, QueueId, TenantId};
 use punctual_base::time::Timestamp;
@@ -15,6 +12,9 @@ use punctual_model::after::RunIf;
 use punctual_model::batch::{AddToBatch, BatchId, CreateBatch, EXPIRES_AFTER, FollowUp, JobBatch};
 use punctual_model::command::executions::SubmitExecution;
 use punctual_model::command::outcome::Refusal;
+use punctual_validate::convert::{labels, queue_name};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
 /// The batch that a request's submissions join.
@@ -25,7 +25,7 @@ pub(super) struct Target {
 }
 
 /// A batch whose queue the caller can access.
-pub(crate) fn visible_batch(
+pub fn visible_batch(
     api: &Api,
     call: &Call,
     tenant: &TenantId,
@@ -75,7 +75,7 @@ pub(super) fn submission_to(
 }
 
 /// Validates and creates a batch.
-pub(crate) async fn create_batch(
+pub async fn create_batch(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,

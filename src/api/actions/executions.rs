@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::Api;
 use crate::access::reach::{reaches_execution, reaches_holder};
 use crate::actions::admin::defaults_of;
 use crate::actions::batches::{self, submission_to};
 use crate::actions::{Done, Purpose};
-use crate::body::canonical;
 use crate::call::{Call, is_traceparent};
 use crate::idempotency::fingerprint;
-use crate::issues::{At, Issues};
-use crate::problem::Error;
-use crate::{Api, convert};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::executions::{
@@ -20,6 +17,10 @@ use punctual_model::command::executions::{
 };
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
+use punctual_validate::body::canonical;
+use punctual_validate::convert;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 /// Checks a submission and makes its command.
@@ -79,7 +80,7 @@ pub fn submission(
 }
 
 /// Submits one execution.
-pub(crate) async fn submit_execution(
+pub async fn submit_execution(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,
@@ -161,7 +162,7 @@ pub async fn submit_executions(
 }
 
 /// Asks for the end of an execution.
-pub(crate) async fn cancel_execution(
+pub async fn cancel_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
@@ -180,7 +181,7 @@ pub(crate) async fn cancel_execution(
 }
 
 /// Runs a dead letter again.
-pub(crate) async fn replay_execution(
+pub async fn replay_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
@@ -198,13 +199,13 @@ pub(crate) async fn replay_execution(
 }
 
 /// What marks a due time as a calendar time, once every member reads that.
-pub(crate) fn due_offset(api: &Api) -> Option<i64> {
+pub fn due_offset(api: &Api) -> Option<i64> {
     let cluster = &api.replica.resident().cluster;
     (cluster.level() >= 2).then(|| cluster.corrections.offset())
 }
 
 /// Changes when an execution may run; `due_at`: `None` is at once.
-pub(crate) async fn reschedule_execution(
+pub async fn reschedule_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
@@ -270,7 +271,7 @@ pub async fn deal_with_dead_letters(
 }
 
 /// Deletes a final execution.
-pub(crate) async fn delete_execution(
+pub async fn delete_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{Purpose, unexpected};
 use crate::call::Call;
-use crate::problem::Error;
 use punctual_base::ids::WorkerId;
 use punctual_model::command::leases::{
     ExpireItem, ITEMS_MAX, LeaseCommand, ReportItem, ReportLeases, RevokeCause, RevokeLeases,
 };
 use punctual_model::command::outcome::{Outcome, ReportResult};
 use punctual_model::command::{Command, Envelope};
+use punctual_validate::problem::Error;
 
 /// What a revocation came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Revoked {
 }
 
 /// What a worker's report would be answered. The real one has a shorter way to the leader.
-pub(crate) async fn rehearse_reports(
+pub async fn rehearse_reports(
     api: &Arc<Api>,
     call: &Call,
     worker: WorkerId,

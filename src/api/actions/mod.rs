@@ -22,7 +22,6 @@ use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
 use crate::idempotency::Keyed;
-use crate::problem::{Code, Error};
 use punctual_leader::{Answer, levels};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
@@ -30,6 +29,7 @@ use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::{Command, Envelope, Idempotency};
 use punctual_state::reader::Reader;
 use punctual_state::replica::BatchAnswer;
+use punctual_validate::problem::{Code, Error};
 
 /// How often an action plans before it gives up.
 pub const ROUNDS: usize = 4;
@@ -209,7 +209,7 @@ impl Api {
     }
 
     /// Carries one command; a refusal is an error.
-    pub(crate) async fn carry_or_refuse(
+    pub async fn carry_or_refuse(
         self: &Arc<Self>,
         call: &Call,
         purpose: &Purpose,
@@ -220,7 +220,7 @@ impl Api {
 }
 
 /// `command`, past the guard of managed objects if the call says `force`.
-pub(crate) fn forced(call: &Call, command: Command) -> Result<Command, Error> {
+pub fn forced(call: &Call, command: Command) -> Result<Command, Error> {
     if !call.flag("force")? {
         return Ok(command);
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{Done, Purpose};
 use crate::call::Call;
-use crate::problem::Error;
 use punctual_base::ids::{OperationId, TenantId};
 use punctual_leader::operations::Count;
 use punctual_model::command::operations::{CreateOperation, Steer, SteerOperation};
 use punctual_model::operation::OperationSpec;
+use punctual_validate::problem::Error;
 
 /// Begins an operation on what was counted.
-pub(crate) async fn begin_operation(
+pub async fn begin_operation(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,
@@ -29,7 +29,7 @@ pub(crate) async fn begin_operation(
 }
 
 /// Pauses, resumes or aborts an operation.
-pub(crate) async fn steer_operation(
+pub async fn steer_operation(
     api: &Arc<Api>,
     call: &Call,
     operation: OperationId,

@@ -9,13 +9,13 @@ use crate::Api;
 use crate::actions::schedules::{self, Body, Put, plan_over, put_schedule};
 use crate::actions::{Done, Purpose, unexpected};
 use crate::call::Call;
-use crate::issues::{At, Issues};
-use crate::problem::Error;
 use crate::reply::written_word;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 /// Schedules that are replaced at the same time; each of them may wait for what is due of it.
@@ -98,7 +98,7 @@ fn put_of_item(
             issues.add(&place, "required", "is required in a batch");
             None
         }
-        Some(text) => crate::convert::schedule_name(&mut issues, &place, text),
+        Some(text) => punctual_validate::convert::schedule_name(&mut issues, &place, text),
     };
     let expect = match body.base.revision.as_deref().map(str::parse::<Revision>) {
         None => Expect::Any,

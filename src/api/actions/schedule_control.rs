@@ -5,10 +5,6 @@ use std::sync::Arc;
 use crate::actions::schedules::{self, hold_schedule, in_the_past, is_due};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
-use crate::convert::json::stored_json;
-use crate::convert::policy::overlap_kind;
-use crate::issues::{At, Issues};
-use crate::problem::Error;
 use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -19,10 +15,14 @@ use punctual_model::command::schedules::{
     DeleteSchedule, PauseSchedule, Plan, ResumeSchedule, ScheduleCommand, TriggerSchedule,
 };
 use punctual_model::schedule::ScheduleState;
+use punctual_validate::convert::json::stored_json;
+use punctual_validate::convert::policy::overlap_kind;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
 /// Deletes a schedule.
-pub(crate) async fn delete_schedule(
+pub async fn delete_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
@@ -49,7 +49,7 @@ pub(crate) async fn delete_schedule(
 }
 
 /// Pauses a schedule.
-pub(crate) async fn pause_schedule(
+pub async fn pause_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
@@ -95,7 +95,7 @@ async fn stop_schedule(
 }
 
 /// Lets a schedule go on.
-pub(crate) async fn resume_schedule(
+pub async fn resume_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
@@ -141,7 +141,7 @@ pub(crate) async fn resume_schedule(
 }
 
 /// Fires a schedule by hand.
-pub(crate) async fn trigger_schedule(
+pub async fn trigger_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::body::{self, ScheduleBody};
-use crate::problem::{Code, Error};
+use punctual_validate::body::{self, ScheduleBody};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 use punctual_wire::http_call::KIND;
 
@@ -88,7 +88,7 @@ impl Patch {
                 || merged
                     .payload
                     .as_ref()
-                    .is_some_and(crate::convert::http_call::is_request));
+                    .is_some_and(punctual_validate::convert::http_call::is_request));
         let keeps_job = sent(merged.http.as_ref()) != sent(own.http.as_ref())
             || payload(&merged) != payload(&own)
             || has_url(merged.http.as_ref()) && !has_url(own.http.as_ref());

@@ -9,12 +9,7 @@ use crate::actions::schedule_patch::{Patch, without_payload_text};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
 use crate::chains::check_parents;
-use crate::convert::outdated::Outdated;
-use crate::convert::rule::RuleContext;
-use crate::convert::schedule::{Definition, definition};
-use crate::issues::{At, Issues};
 use crate::locks::Held;
-use crate::problem::{Code, Error};
 use crate::reads::{self, tenant_no, total_open, view_schedule};
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::When;
@@ -29,6 +24,11 @@ use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
+use punctual_validate::convert::outdated::Outdated;
+use punctual_validate::convert::rule::RuleContext;
+use punctual_validate::convert::schedule::{Definition, definition};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 /// Where counting of dropped occurrences stops.
@@ -86,12 +86,12 @@ pub(super) fn present(
 
 /// Whether something is due that must be decided before the schedule changes. Nobody decides anything on the copy of a
 /// dry run: there it stays due, and what is planned begins after it all the same.
-pub(crate) fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
+pub fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
 }
 
 /// Creates or replaces a schedule, after what is due of the present one was decided.
-pub(crate) async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done, Error> {
+pub async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done, Error> {
     let _turn = hold_schedule(api, &put.tenant, &put.id).await;
     if let Some(answer) = api.recall(put.purpose.key, put.tenant.as_str())? {
         return Ok(Done::of(answer)?);
@@ -112,7 +112,7 @@ pub(crate) async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Resul
 }
 
 /// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
-pub(crate) fn plan_put(api: &Api, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
+pub fn plan_put(api: &Api, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
     plan_over(api, call, put, present(api, call, &put.tenant, &put.id)?)
 }
 

@@ -1,7 +1,7 @@
 //! Conditions, parameters and trace contexts of a call.
 
 use super::*;
-use crate::query::parse_query;
+use punctual_validate::query::parse_query;
 
 fn call(headers: &[(&str, &str)], query: &str) -> Call {
     Call {

@@ -4,7 +4,6 @@ use super::workers::{Crew, Wanted};
 use super::{BLOCKERS_SHOWN, Sight, first_shut, named, open, shut, shut_until};
 use crate::Api;
 use crate::access::Rights;
-use crate::problem::Error;
 use crate::reads::execution_rows;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantId};
@@ -16,6 +15,7 @@ use punctual_state::gates::{Gate, Subject, first};
 use punctual_state::overlap;
 use punctual_state::reader::Found;
 use punctual_state::resident::Resident;
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 impl Sight<'_> {
@@ -222,7 +222,7 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
 }
 
 /// The state of an execution, and of one that waits all gates on its way.
-pub(crate) fn explain_execution(
+pub fn explain_execution(
     api: &Api,
     rights: &Rights,
     tenant: &TenantId,
@@ -264,7 +264,7 @@ pub(crate) fn explain_execution(
 
 /// What an open execution waits for, in a few words for lists; `None` for one that runs or is final. Any node knows this: it does
 /// not know whether a worker comes.
-pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Option<String> {
+pub fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Option<String> {
     let Found::Open(execution, None) = found else {
         return None;
     };

@@ -2,12 +2,12 @@
 
 use super::{BLOCKERS_SHOWN, Sight, open, shut};
 use crate::chains::{parents_of, visible};
-use crate::convert::batch::blocked;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ScheduleId;
 use punctual_model::chain::{ChainRun, Join, ParentState};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::schedule::{Schedule, ScheduleState};
+use punctual_validate::convert::batch::blocked;
 use punctual_wire as wire;
 
 /// A schedule's newest runs that an explanation looks at.

@@ -6,7 +6,6 @@ use super::workers::{Crew, Wanted};
 use super::{Sight, first_shut, shut, tenant_name};
 use crate::Api;
 use crate::access::Rights;
-use crate::problem::Error;
 use crate::reads::queue_no;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{Kind, QueueId, QueueNo, TenantNo};
@@ -15,10 +14,11 @@ use punctual_base::width;
 use punctual_model::execution::Labels;
 use punctual_model::queue::DeadLetterState;
 use punctual_state::gates::{Gate, Subject};
+use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
 /// Why work of a queue runs or does not.
-pub(crate) fn explain_queue(
+pub fn explain_queue(
     api: &Api,
     rights: &Rights,
     queue: &QueueId,

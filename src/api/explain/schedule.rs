@@ -3,7 +3,6 @@
 use super::{BLOCKERS_SHOWN, Sight, open, shut, shut_by, shut_until};
 use crate::Api;
 use crate::access::Rights;
-use crate::problem::Error;
 use crate::reads::schedule_rows;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -11,6 +10,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::gates::{Gate, Subject};
 use punctual_state::{overlap, quotas};
+use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 /// Open executions that an answer looks at.
@@ -146,7 +146,7 @@ fn last_skip(status: &ScheduleStatus) -> Option<String> {
 }
 
 /// Why a schedule fires or does not, and what its open executions wait for.
-pub(crate) fn explain_schedule(
+pub fn explain_schedule(
     api: &Api,
     rights: &Rights,
     tenant: &TenantId,

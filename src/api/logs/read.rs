@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::Api;
 use crate::call::Call;
-use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, Colours};
@@ -18,6 +17,7 @@ use punctual_base::width::to_u64;
 use punctual_model::command::outcome::Refusal;
 use punctual_state::logs::read::{Segment, Span, segments, spans};
 use punctual_state::reader::Found;
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 /// Pause between two looks at a log that has nothing new.
@@ -48,15 +48,15 @@ impl Cursor {
 }
 
 /// What a log has after a cursor, up to the size of a page.
-pub(crate) struct Part {
+pub struct Part {
     /// Each with the lease that it belongs to.
-    pub(crate) segments: Vec<(Span, Segment)>,
+    pub segments: Vec<(Span, Segment)>,
     more: bool,
     /// No lease can add to the selected attempts.
     is_complete: bool,
 }
 
-pub(crate) struct LogReader {
+pub struct LogReader {
     api: Arc<Api>,
     call: Call,
     tenant: TenantNo,
@@ -70,7 +70,7 @@ pub(crate) struct LogReader {
 impl LogReader {
     /// # Errors
     /// `forbidden`, `invalid_parameter`, `tenant_not_found`, `execution_not_found`.
-    pub(crate) fn open(api: Arc<Api>, call: Call) -> Result<Self, Error> {
+    pub fn open(api: Arc<Api>, call: Call) -> Result<Self, Error> {
         let tail = call.number("tail_bytes", &limits::LIMIT_VALUE)?;
         let attempts = match call.param("attempt")? {
             None => Attempts::Latest,
@@ -161,7 +161,7 @@ impl LogReader {
     }
 
     /// The next page. It is empty only after `wait`, or if the log is finished.
-    pub(crate) async fn page(&mut self, wait: Duration) -> Result<wire::LogPage, Error> {
+    pub async fn page(&mut self, wait: Duration) -> Result<wire::LogPage, Error> {
         let deadline = Instant::now() + wait;
         loop {
             let part = self.read().await?;
@@ -198,7 +198,7 @@ impl LogReader {
     }
 
     /// The next bytes as the job wrote them; `None` after those that the log had when the reader was opened.
-    pub(crate) async fn raw(&mut self) -> Result<Option<Part>, Error> {
+    pub async fn raw(&mut self) -> Result<Option<Part>, Error> {
         if self.cursor >= self.end_at_start {
             return Ok(None);
         }

@@ -12,22 +12,22 @@ use base64::Engine;
 use tokio::time::{Instant, timeout_at};
 
 use super::rates::Class;
-use crate::Api;
 use crate::call::Call;
-use crate::convert::lease;
-use crate::issues::{At, Issues};
-use crate::problem::Error;
+use crate::{Api, leases as lease};
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::width::{to_u64, to_usize};
 use punctual_model::command::Envelope;
 use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem, ReportLeases};
 use punctual_model::command::outcome::{Outcome, ReportResult};
 use punctual_model::log::{CHUNK_BYTES_MAX, LogChunk};
-use punctual_state::logs::{self, read::compress};
+use punctual_state::logs;
+use punctual_state::logs::read::compress;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
 /// The feature level from which logs are stored.
-pub(crate) const LEVEL: u16 = 3;
+pub const LEVEL: u16 = 3;
 /// Uncompressed bytes of all requests that are proposed and not yet applied.
 pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
 /// Cost of the chunks in one command. It keeps the rows that trimming deletes below the limit of a command.
@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// A valid item of a request.
-pub(crate) struct Output {
+pub struct Output {
     lease: LeaseRef,
     offset: u64,
     bytes: Vec<u8>,
@@ -67,7 +67,7 @@ impl Output {
 }
 
 /// Validates the field `logs` of a request.
-pub(crate) fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
+pub fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
     let root = At::Root;
     let place = root.key("logs");
     let mut all = Vec::with_capacity(items.len());
@@ -227,7 +227,7 @@ async fn store_logs(
 ///
 /// # Errors
 /// This node is no longer the leader. Some output may have been stored.
-pub(crate) async fn append_logs(
+pub async fn append_logs(
     api: &Api,
     call: &Call,
     worker: &WorkerId,
@@ -281,7 +281,7 @@ pub(crate) async fn append_logs(
 
 /// Stores the bulk of the output that came with reports. Returns the end of each log, which goes in front of the reports
 /// in their own log entry. So a short job needs no entry of its own.
-pub(crate) async fn last_logs(
+pub async fn last_logs(
     api: &Api,
     call: &Call,
     worker: &WorkerId,

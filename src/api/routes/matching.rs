@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::query::percent_decode;
 use crate::routes::Route;
+use punctual_validate::query::percent_decode;
 
 /// One part of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl Routes {
     }
 
     /// The row alone, which allocates nothing.
-    pub(crate) fn row(&self, method: &str, path: &str) -> Option<&Route> {
+    pub fn row(&self, method: &str, path: &str) -> Option<&Route> {
         let method = if method == "HEAD" { "GET" } else { method };
         self.at(path).find(|route| route.method == method)
     }

@@ -16,12 +16,12 @@ use super::providers;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_api::control::inherited::spell_out;
-use punctual_api::control::manifest::SET_BY_SERVER;
-use punctual_api::convert::json::is_readable;
 use punctual_client::{Call, Client, Error, Method};
 use punctual_import::manifests::quote;
+use punctual_manifest::SET_BY_SERVER;
+use punctual_manifest::inherited::spell_out;
 use punctual_model::control::{NATIVE, ResourceKind, ResourceName};
+use punctual_validate::convert::json::is_readable;
 use punctual_wire::{Json, Manifest, system};
 
 const KEY_MAX: usize = 1_000;

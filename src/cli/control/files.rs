@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_api::control::manifest::Checker;
-use punctual_api::control::schema::json_schema;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_calendar::ZoneData;
+use punctual_handlers::manifest_schema::json_schema;
 use punctual_import::manifests::{self, Document};
+use punctual_manifest::Checker;
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
@@ -86,7 +86,7 @@ impl Manifests {
                 });
             let documents = documents.map_err(|why| wrong.push(format!("{}{why}", path.display())));
             for document in documents.unwrap_or_default() {
-                match punctual_api::body::read(document.json().to_string().as_bytes()) {
+                match punctual_validate::body::read(document.json().to_string().as_bytes()) {
                     Ok(manifest) => {
                         read.manifests.push(manifest);
                         read.origins.push((path.clone(), document));

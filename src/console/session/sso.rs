@@ -7,9 +7,9 @@ use crate::pages::see;
 use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Visitor, problem, read};
 use punctual_api::access::Credential;
-use punctual_api::query::percent_decode;
 use punctual_api::reply::Reply;
 use punctual_oidc::{Attempt, loopback_port};
+use punctual_validate::query::percent_decode;
 use punctual_wire::{NewToken, RedeemCode, SsoProvider};
 
 /// How long a person has to sign in.

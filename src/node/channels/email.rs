@@ -15,9 +15,9 @@ use serde_json::json;
 
 use super::message::Message;
 use super::{TIMEOUT, invalid};
-use punctual_api::convert::channel::{Encryption, MailServer};
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
+use punctual_validate::convert::channel::{Encryption, MailServer};
 use punctual_wire::Channel;
 
 /// Bytes of the log in an email.

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::message::{Message, encoded};
 use super::{invalid, no_secret, presets};
-use punctual_api::convert::channel::next_placeholder;
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
+use punctual_validate::convert::channel::next_placeholder;
 use punctual_wire::{Channel, HttpCall};
 
 /// Largest body after filling, in bytes.

@@ -1,0 +1,256 @@
+//! Endpoints for plans. `control::grants` decides what a token that is limited to some tenants can do here.
+
+use std::sync::Arc;
+
+use crate::applying::Decision;
+use crate::planning::{Source, create_plan};
+use crate::summary::with_outcomes;
+use crate::{grants, shown};
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::http_jobs::manifest_warnings;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_model::command::control::PlanReview;
+use punctual_state::control::Registry;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+/// A repeat is known by the plan's hash, so there is no idempotency key.
+fn write(
+    pattern: &'static str,
+    id: &'static str,
+    handler: Handler,
+    summary: &'static str,
+) -> Route {
+    Route {
+        keyed: false,
+        ..Route::new("POST", pattern, id, handler)
+            .says("plans", summary)
+            .writes()
+            .needs(Right::Produce)
+    }
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    let plans = |route: Route| {
+        route
+            .adds_work()
+            .gives::<wire::Plan>(201, "The plan was stored; no object has changed.")
+            .gives::<wire::Plan>(
+                200,
+                "The plan is empty or this is a dry run, so it was not stored.",
+            )
+    };
+    let read = |pattern, id, handler: Handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("plans", summary)
+            .reads()
+    };
+    let mut rows = vec![
+        plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
+            .takes::<wire::CreatePlan>()
+            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
+            .takes::<wire::CreateRollback>()
+            .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
+            .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
+        plans(write("/v1/drift:fix", "fixDrift", handler!(fix), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
+            .takes::<wire::FixDrift>()
+            .refuses(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
+        read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
+            .lists()
+            .param("collection", "string", "Only items of this collection.")
+            .gives_page::<wire::Plan>("A page."),
+        read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
+            .gives::<wire::Plan>(200, "The plan, without its changes.")
+            .refuses(&[Code::PlanNotFound]),
+        read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes), "Lists the changes of a plan, in the order in which they are applied.")
+            .lists()
+            .gives_page::<wire::PlanChange>("A page.")
+            .refuses(&[Code::PlanNotFound]),
+    ];
+    rows.extend(decisions());
+    rows
+}
+
+fn reopening() -> Route {
+    let summary = "Reopens a plan that was rejected, or whose rollout stopped because too many changes failed.";
+    write(
+        "/v1/plans/{plan}:reopen",
+        "reopenPlan",
+        handler!(reopen),
+        summary,
+    )
+    .needs(Right::Operate)
+    .refuses(&[Code::PlanNotFound, Code::PlanHashMismatch])
+}
+
+fn decisions() -> [Route; 4] {
+    use Code::{
+        ApprovalRequired, ApprovalSelf, BaseMoved, PlanEnded, PlanHashMismatch, PlanNotFound,
+        PlanRejected, PolicyDenied,
+    };
+    let rows = [
+        write(
+            "/v1/plans/{plan}:approve",
+            "approvePlan",
+            handler!(approve),
+            "Adds the caller's approval of the plan's hash.",
+        )
+        .needs(Right::Operate)
+        .refuses(&[
+            PlanNotFound,
+            PlanHashMismatch,
+            PlanEnded,
+            PlanRejected,
+            BaseMoved,
+            ApprovalSelf,
+        ]),
+        write(
+            "/v1/plans/{plan}:reject",
+            "rejectPlan",
+            handler!(reject),
+            "Rejects a plan. New plans with the same changes are rejected too, until somebody reopens this one. Changes already applied are not undone.",
+        )
+        .needs(Right::Operate)
+        .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
+        reopening(),
+        write(
+            "/v1/plans/{plan}:apply",
+            "applyPlan",
+            handler!(apply),
+            "Applies changes for up to five seconds. Repeat the request while the status is `applying`.",
+        )
+        .adds_work()
+        .refuses(&[
+            PlanNotFound,
+            PlanHashMismatch,
+            PlanEnded,
+            PlanRejected,
+            BaseMoved,
+            ApprovalRequired,
+            PolicyDenied,
+            Code::ResourceBusy,
+        ]),
+    ];
+    rows.map(|row| {
+        row.takes::<wire::PlanDecision>()
+            .gives::<wire::Plan>(200, "The plan.")
+    })
+}
+
+async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::CreatePlan = call.body()?;
+    let warnings = manifest_warnings(&api, &body.manifests);
+    let plan = create_plan(&api, &call, Source::Manifests(body)).await?;
+    Ok(created(&plan)?.warning_of(&warnings))
+}
+
+async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    created(&create_plan(&api, &call, Source::History(call.body()?)).await?)
+}
+
+async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let source = Source::Drift(call.part("resource").to_owned());
+    created(&create_plan(&api, &call, source).await?)
+}
+
+async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let source = Source::Repairs(call.body()?);
+    created(&create_plan(&api, &call, source).await?)
+}
+
+fn created(plan: &wire::Plan) -> Result<Reply, Error> {
+    Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)
+}
+
+async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Decision::of(&api, &call)?.approve().await?;
+    get(api, call).await
+}
+
+async fn reopen(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Decision::of(&api, &call)?.reopen().await?;
+    get(api, call).await
+}
+
+async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let decision = Decision::of(&api, &call)?;
+    if decision.plan()?.rejected.is_none() {
+        decision.record(PlanReview::Reject).await?;
+    }
+    get(api, call).await
+}
+
+async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Decision::of(&api, &call)?.apply().await?;
+    get(api, call).await
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let plan = shown::plan_row(api.state(&call).registry(), call.part("plan"))?;
+    let plan = shown::plan(&plan, api.leader.now());
+    let shown = api.long_read(move |api| with_outcomes(api, &call, vec![plan]));
+    Reply::json(200, &shown.await?.first())
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let rights = Arc::clone(&call.rights);
+    let plans = api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
+        for plan in registry.plans()? {
+            plans.extend(grants::reaches_plan(&rights, registry, &plan)?.then_some(plan));
+        }
+        Ok(plans)
+    });
+    let plans = plans.await?;
+    let (wanted, now) = (query.filter("collection"), api.leader.now());
+    let plans = plans
+        .iter()
+        .rev()
+        .filter(|plan| wanted.is_none_or(|name| name == plan.frozen.collection));
+    let keyed = plans.map(|plan| (descending(plan.revision.number()), plan));
+    // Only the plans of this page are given an outcome, because that reads their collections.
+    let start = query.position.as_deref().unwrap_or_default();
+    let (keys, page): (Vec<_>, Vec<_>) = keyed
+        .filter(|(key, _)| key.as_bytes() > start)
+        .take(query.page_size + 1)
+        .map(|(key, plan)| (key, shown::plan(plan, now)))
+        .unzip();
+    let page = api.long_read(move |api| with_outcomes(api, &call, page));
+    page_of(&query, keys.into_iter().zip(page.await?))
+}
+
+/// A name by which larger numbers come first.
+pub(super) fn descending(number: u64) -> String {
+    format!("{:020}", u64::MAX - number)
+}
+
+/// A page ends with a part of the plan.
+async fn changes(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let from = query
+        .position
+        .as_deref()
+        .and_then(<[u8]>::first_chunk)
+        .map_or(0, |bytes| u32::from_be_bytes(*bytes));
+    let (view, ..) = api.replica.view();
+    let registry = Registry(view.as_ref());
+    let plan = shown::plan_row(registry, call.part("plan"))?;
+    let items = shown::changes(
+        &call.rights,
+        &registry.part_from(&plan, from)?,
+        query.page_size,
+    );
+    let next = from.saturating_add(u32::try_from(items.len()).unwrap_or(u32::MAX));
+    let next_cursor = query.next(
+        (from < next && next < plan.frozen.change_count()).then(|| next.to_be_bytes().to_vec()),
+    );
+    Reply::json(200, &wire::Page { items, next_cursor })
+}

@@ -1,0 +1,332 @@
+//! Calls about providers and drift: two for their workers, the others for people.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use super::resources::{position, sortable};
+use crate::health::Onlooker;
+use crate::repairs::{self, evaluate_operation};
+use crate::reporting::report_step;
+use crate::scanning::{self, report_scan};
+use crate::summary::{control_summary, health_states};
+use crate::{grants, hidden_from_approver, shown};
+use punctual_api::Api;
+use punctual_api::access::{Right, person};
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_base::time::Millis;
+use punctual_model::command::provider::SteerResource;
+use punctual_state::control::Registry;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, Json, ResourceAction, SyncState};
+
+pub(crate) fn routes() -> Vec<Route> {
+    let report = |pattern, id, handler: Handler, summary| {
+        Route::new("POST", pattern, id, handler)
+            .says("plans", summary)
+            .asks_leader()
+            .narrows()
+            .needs(Right::Work)
+    };
+    let mut rows = vec![
+        report(
+            "/v1/queues/{queue}/steps:report",
+            "reportStep",
+            handler!(step),
+            "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
+        )
+        .takes::<wire::StepReport>()
+        .gives::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
+        report(
+            "/v1/queues/{queue}/scans:report",
+            "reportScan",
+            handler!(scan),
+            "Used by a provider's worker to report all of the provider's jobs.",
+        )
+        .takes::<wire::ScanReport>()
+        .gives::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
+        report(
+            "/v1/queues/{queue}/scans:request",
+            "requestScan",
+            handler!(request_scan),
+            "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
+        )
+        .gives_bare(204, "A scan is queued, and starts when a worker claims it.", "")
+        .refuses(&[Code::ResourceNotFound]),
+        Route::new(
+            "POST",
+            "/v1/resources/{resource}:steer",
+            "steerResource",
+            handler!(steer),
+        )
+        .says(
+            "plans",
+            "Rereads, repairs, pauses or resumes an external job, or approves, undoes or abandons its current operation.",
+        )
+        .writes()
+        .needs(Right::Operate)
+        .takes::<wire::SteerResource>()
+        .gives::<wire::ResourceHealth>(200, "Its health.")
+        .refuses(&[
+            Code::ResourceNotFound,
+            Code::ResourceBusy,
+            Code::ApprovalSelf,
+        ]),
+    ];
+    rows.extend(reads());
+    rows
+}
+
+fn reads() -> [Route; 5] {
+    let read = |pattern, id, handler: Handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("plans", summary)
+            .reads()
+    };
+    [
+        read(
+            "/v1/providers",
+            "listProviders",
+            handler!(list),
+            "Lists providers.",
+        )
+        .lists()
+        .gives_page::<wire::ProviderInstance>("A page."),
+        read(
+            "/v1/providers/{provider}/unmanaged",
+            "listUnmanagedJobs",
+            handler!(unmanaged),
+            "Lists the jobs without a manifest that the last complete scan found.",
+        )
+        .lists()
+        .gives_page::<wire::ProviderJob>("A page.")
+        .refuses(&[Code::ResourceNotFound]),
+        read(
+            "/v1/drift",
+            "listDrift",
+            handler!(drift),
+            "Lists the health of resources.",
+        )
+        .lists()
+        .param("collection", "string", "Only items of this collection.")
+        .param("provider", "string", "Only resources at this provider.")
+        .param(
+            "sync",
+            "string",
+            "One value of `health`, or `all`. Default: every resource whose `health` is not `in_sync`.",
+        )
+        .gives_page::<wire::ResourceHealth>("A page."),
+        read(
+            "/v1/drift:summary",
+            "getControlSummary",
+            handler!(summary),
+            "Shows counts of drifted resources, pending operations and plans that are waiting for approval.",
+        )
+        .gives::<wire::ControlSummary>(200, "The counts."),
+        read(
+            "/v1/resources/{resource}/health",
+            "getResourceHealth",
+            handler!(health),
+            "Shows whether a resource matches its manifest.",
+        )
+        .gives::<wire::ResourceHealth>(200, "Its health.")
+        .refuses(&[Code::ResourceNotFound]),
+    ]
+}
+
+async fn step(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &report_step(&api, &call).await?)
+}
+
+async fn scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &report_scan(&api, &call).await?)
+}
+
+async fn request_scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    scanning::request_scan(&api, &call)
+        .await
+        .map(|()| Reply::empty())
+}
+
+async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (body, mut issues, now): (wire::SteerResource, _, _) =
+        (call.body()?, Issues::default(), api.leader.now());
+    if body.action.is_none() {
+        issues.add(
+            &At::Root.key("action"),
+            "required",
+            format!("is required: one of {}", ResourceAction::words()),
+        );
+    }
+    let until = body
+        .until
+        .map_or(now.plus(Millis::days(1)), |at| at.0.logged());
+    if body.until.is_some() && (until <= now || body.action != Some(ResourceAction::Pause)) {
+        issues.add(
+            &At::Root.key("until"),
+            "invalid",
+            "is only for a pause, and must be in the future",
+        );
+    }
+    let (action, purpose) = (
+        issues.finish_with(body.action)?,
+        api.purpose(&call, body.reason)?,
+    );
+    let before = shown::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    if action == ResourceAction::Approve
+        && before.held_until.is_none()
+        && !call.rights.sees_payloads()
+    {
+        return Err(hidden_from_approver(&before.name));
+    }
+    let command = SteerResource {
+        resource: before.name.clone(),
+        action,
+        by: person(&call),
+        until,
+    };
+    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let evaluated = match action {
+        ResourceAction::Repair => evaluate_operation(&api, &call, &before.name).await?,
+        _ => None,
+    };
+    let reader = &api.state(&call);
+    // An abandoned deletion leaves no resource.
+    let spec = reader.registry().resource(&before.name)?.unwrap_or(before);
+    let mut health = Onlooker {
+        reader,
+        rights: &call.rights,
+        now,
+    }
+    .health(&spec)?;
+    if let Some((row, evaluation)) = evaluated {
+        repairs::preview(row, evaluation, &mut health.base);
+    }
+    Ok(Reply::json(200, &health)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}
+
+async fn health(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (now, reader) = (api.leader.now(), &api.state(&call));
+    let spec = shown::resource_row(reader.registry(), call.part("resource"))?;
+    Reply::json(
+        200,
+        &Onlooker {
+            reader,
+            rights: &call.rights,
+            now,
+        }
+        .health(&spec)?,
+    )
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (query, now, reader) = (ListQuery::of(&call)?, api.leader.now(), &api.state(&call));
+    let (onlooker, rows) = (
+        Onlooker {
+            reader,
+            rights: &call.rights,
+            now,
+        },
+        reader.registry().providers()?,
+    );
+    page_of(
+        &query,
+        rows.iter()
+            .filter(|row| grants::reaches_provider(&call.rights, &row.name))
+            .map(|row| (&row.name, onlooker.provider(row))),
+    )
+}
+
+async fn unmanaged(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, provider) = (Registry(view.as_ref()), call.part("provider"));
+        if registry.provider(provider)?.is_none() {
+            return Err(Error::new(
+                Code::ResourceNotFound,
+                "the provider does not exist; apply a manifest of kind Provider",
+            ));
+        }
+        let jobs = registry
+            .externals(provider)?
+            .into_iter()
+            .filter_map(|entry| {
+                let job = entry.unmanaged?;
+                let shown = wire::ProviderJob {
+                    name: entry.name.clone(),
+                    spec: if call.rights.sees_payloads() {
+                        Json::from_stored(job.spec.as_bytes())
+                    } else {
+                        Json::null()
+                    },
+                    enabled: job.enabled,
+                    owner: job.owner,
+                    fence: job.fence,
+                    problem: job.problem,
+                    duplicate: Some(job.duplicate),
+                    ..wire::ProviderJob::default()
+                };
+                Some((entry.name, shown))
+            });
+        page_of(&query, jobs)
+    })
+    .await
+}
+
+async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    if query
+        .filter("sync")
+        .is_some_and(|word| word != "all" && health_states().all(|state| state != word))
+    {
+        return Err(Error::parameter(
+            "query:sync",
+            format!(
+                "must be all or one of {}",
+                Vec::from_iter(health_states()).join(", ")
+            ),
+        ));
+    }
+    api.long_read(move |api| {
+        let (now, copy, mut rows) = (api.leader.now(), api.replica.rehearsal()?, Vec::new());
+        let onlooker = Onlooker {
+            reader: &copy.read(),
+            rights: &call.rights,
+            now,
+        };
+        onlooker.walk(
+            query.filter("collection"),
+            position(&query),
+            |spec, health| {
+                if query
+                    .filter("provider")
+                    .is_none_or(|name| name == health.base.provider)
+                    && query
+                        .filter("sync")
+                        .map_or(health.state() != SyncState::InSync.as_str(), |word| {
+                            word == "all" || word == health.state()
+                        })
+                {
+                    rows.push((sortable(&spec.name), health));
+                }
+                Ok(if rows.len() > query.page_size {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                })
+            },
+        )?;
+        page_of(&query, rows.into_iter())
+    })
+    .await
+}
+
+async fn summary(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Reply::json(200, &api.long_read(control_summary).await?)
+}

@@ -1,0 +1,297 @@
+//! Reads of managed resources and policies. Both are written by plans only.
+
+use std::sync::Arc;
+
+use super::plans::descending;
+use crate::health::Onlooker;
+use crate::native::{self, active_zones};
+use crate::{grants, repairs, shown};
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_manifest::policy;
+use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id};
+use punctual_model::provider::{PastOperation, StepStatus};
+use punctual_state::control::Registry;
+use punctual_state::desired::rules::in_effect;
+use punctual_validate::additions;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+const TESTED_PLANS: u32 = 20;
+/// Versions of deleted resources in one history.
+const ARCHIVED_SHOWN: usize = 100;
+
+/// The fields that [`wire::TestPolicy`] does not have.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct TestAdded {
+    spec: policy::Added,
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    let read = |pattern, id, handler: Handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("plans", summary)
+            .reads()
+    };
+    vec![
+        read(
+            "/v1/resources",
+            "listResources",
+            handler!(list),
+            "Lists the resources that manifests manage, by kind and name.",
+        )
+        .lists()
+        .param("collection", "string", "Only items of this collection.")
+        .gives_page::<wire::ResourceSpec>("A page."),
+        read(
+            "/v1/resources/{resource}",
+            "getResource",
+            handler!(get),
+            "Reads a managed resource, such as `Queue%2Fmail`.",
+        )
+        .gives::<wire::ResourceSpec>(200, "The resource's newest version.")
+        .refuses(&[Code::ResourceNotFound]),
+        read(
+            "/v1/resources/{resource}/history",
+            "listResourceVersions",
+            handler!(history),
+            "Lists the kept versions of a resource, newest first, also after it was deleted.",
+        )
+        .lists()
+        .gives_page::<wire::ResourceSpec>("A page.")
+        .refuses(&[Code::ResourceNotFound]),
+        operations_route(),
+        read(
+            "/v1/policies",
+            "listPolicies",
+            handler!(policies),
+            "Lists policies, including versions that take effect later.",
+        )
+        .lists()
+        .gives_page::<wire::PolicyVersion>("A page."),
+        // For admins, who write policies: globs of commands would let others guess payloads.
+        Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
+            .says(
+                "plans",
+                "Tests a policy against the latest plans, without storing anything.",
+            )
+            .reads()
+            .needs(Right::Administer)
+            .takes::<wire::TestPolicy>()
+            .gives::<wire::TestedPlans>(200, "The policy's findings for each plan."),
+    ]
+}
+
+fn operations_route() -> Route {
+    Route::new(
+        "GET",
+        "/v1/resources/{resource}/operations",
+        "listResourceOperations",
+        handler!(operations),
+    )
+    .says(
+        "plans",
+        "Lists the latest operations of a schedule at a provider, newest first.",
+    )
+    .reads()
+    .lists()
+    .gives_page::<wire::OperationRecord>("A page.")
+    .refuses(&[Code::ResourceNotFound])
+}
+
+/// The kind's number stands in front of a name, so that names sort as their keys do.
+pub(super) fn sortable(name: &ResourceName) -> String {
+    format!("{}{name}", name.kind as u8)
+}
+
+pub(super) fn position(query: &ListQuery) -> Option<ResourceName> {
+    ResourceName::parse(
+        std::str::from_utf8(query.position.as_deref()?)
+            .ok()?
+            .get(1..)?,
+    )
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (mut after, mut rows) = (position(&query), Vec::new());
+        while rows.len() <= query.page_size {
+            let page = Registry(view.as_ref()).resources(
+                query.filter("collection"),
+                after.as_ref(),
+                query.page_size + 1,
+            )?;
+            let Some(last) = page.last() else { break };
+            after = Some(last.name.clone());
+            rows.extend(
+                page.into_iter()
+                    .filter(|row| grants::reaches_resource(&call.rights, row)),
+            );
+        }
+        page_of(
+            &query,
+            rows.iter()
+                .map(|row| (sortable(&row.name), shown::resource(&call.rights, row))),
+        )
+    })
+    .await
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let row = shown::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    Reply::json(200, &shown::resource(&call.rights, &row))
+}
+
+async fn history(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let (view, ..) = api.replica.view();
+    let registry = Registry(view.as_ref());
+    let name = ResourceName::parse(call.part("resource")).ok_or_else(shown::no_resource)?;
+    let mut all = Vec::from_iter(registry.resource(&name)?);
+    if let Some(earlier) = all.first().map(|row| registry.history(row)) {
+        all.extend(earlier?);
+    }
+    all.extend(registry.archived(&name, ARCHIVED_SHOWN)?);
+    all.retain(|row| grants::reaches_resource(&call.rights, row));
+    if all.is_empty() {
+        return Err(shown::no_resource());
+    }
+    // A resource that was deleted and created again repeats its version numbers, but not its revisions.
+    let keyed = all.iter().map(|row| {
+        (
+            descending(row.revision.number()),
+            shown::resource(&call.rights, row),
+        )
+    });
+    page_of(&query, keyed)
+}
+
+async fn operations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (query, now, reader) = (ListQuery::of(&call)?, api.leader.now(), &api.state(&call));
+    let spec = shown::resource_row(reader.registry(), call.part("resource"))?;
+    let row = reader
+        .registry()
+        .reconciliation(&spec.name)?
+        .unwrap_or_default();
+    let onlooker = Onlooker {
+        reader,
+        rights: &call.rights,
+        now,
+    };
+    let latest = onlooker
+        .health(&spec)?
+        .base
+        .operation
+        .map(|shown| PastOperation {
+            number: row.operation.number,
+            purpose: shown.purpose,
+            resource_version: shown.resource_version,
+            author: row.operation.author.clone(),
+            created_at: row.operation.created_at,
+            ended: Some(shown.status),
+        });
+    let all = latest
+        .into_iter()
+        .chain(row.earlier.into_iter().rev())
+        .map(|it| {
+            let mut shown = wire::OperationRecord::default();
+            shown.operation_id = format!("{}.{}", spec.resource_id, it.number);
+            (shown.purpose, shown.resource_version) = (it.purpose, it.resource_version);
+            (shown.author, shown.created_at) = (it.author, it.created_at.into());
+            shown.status = it.ended.unwrap_or(StepStatus::Cancelled);
+            (descending(it.number), shown)
+        });
+    page_of(&query, all)
+}
+
+async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (query, now) = (ListQuery::of(&call)?, api.leader.now());
+    let state = api.state(&call).registry().state()?;
+    let all = state.policies.values().flat_map(|versions| {
+        versions.iter().rev().map(move |row| {
+            let spec: wire::PolicySpec = serde_json::from_str(&row.spec).unwrap_or_default();
+            let is_replaced =
+                in_effect(versions, now).is_some_and(|other| other.version > row.version);
+            let shown = wire::PolicyVersion {
+                policy_id: row.policy_id.clone(),
+                version: row.version,
+                status: if is_replaced {
+                    PolicyStatus::Retired
+                } else {
+                    row.status
+                },
+                effective_at: row.effective_at.into(),
+                scope: spec.scope.unwrap_or_default(),
+                rules: spec.rules.unwrap_or_default(),
+            };
+            let mut shown = serde_json::to_value(shown).unwrap_or_default();
+            let added: policy::Added = serde_json::from_str(&row.spec).unwrap_or_default();
+            added.merge_into(&mut shown)?;
+            Ok((
+                format!("{} {}", row.policy_id, descending(row.version)),
+                shown,
+            ))
+        })
+    });
+    let all: Vec<_> = all.collect::<Result<_, Error>>()?;
+    page_of(&query, all.into_iter())
+}
+
+/// Each plan is judged at the time when it was made, and against its collection as that is now.
+async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let fields = ["/spec/scope/operations", "/spec/rules/waves"];
+    let (body, added): (wire::TestPolicy, TestAdded) =
+        additions::read(&call.request.body, &fields)?;
+    let mut issues = Issues::default();
+    let last = issues.count(
+        &At::Root.key("last"),
+        body.last.unwrap_or(TESTED_PLANS),
+        &limits::TESTED_PLANS,
+    );
+    issues.finish()?;
+    let spec = wire::PolicySpec {
+        status: None,
+        effective_at: None,
+        ..body.spec
+    };
+    let version = policy::version(
+        &At::Root.key("spec"),
+        "",
+        (spec, added.spec),
+        &active_zones(&api),
+    )?;
+    let state = ControlState {
+        policies: [(String::new(), vec![version])].into(),
+        ..ControlState::default()
+    };
+    api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
+        for plan in registry.plans()?.iter().rev().take(last as usize) {
+            let collection = plan.frozen.collection.clone();
+            let evaluation = repairs::evaluate(
+                &native::checker(api, plan.author.at)?,
+                registry,
+                &state,
+                &collection,
+                &registry.changes(plan)?,
+            )?;
+            let findings = evaluation.findings.iter().map(shown::finding).collect();
+            plans.push(wire::TestedPlan {
+                plan_id: plan_id(&plan.frozen.hash).to_owned(),
+                collection,
+                findings,
+            });
+        }
+        Reply::json(200, &wire::TestedPlans { plans })
+    })
+    .await
+}

@@ -1,0 +1,213 @@
+//! What a token that is limited to some tenants can do in the control plane.
+//!
+//! It can use the schedules and calendars of its tenants and queues, in its granted collections and at its granted providers.
+//! Invariant: only the routes in [`OPEN`] accept such a token, so a new route is closed to it until it filters its results.
+
+use serde_json::Value;
+
+use super::shown;
+use punctual_api::Api;
+use punctual_api::access::{Rights, covers};
+use punctual_api::call::Call;
+use punctual_api::routes::Route;
+use punctual_model::access::TokenSpec;
+use punctual_model::command::control::ControlRefusal;
+use punctual_model::control::{
+    ChangePlan, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName, ResourceSpec,
+};
+use punctual_state::control::Registry;
+use punctual_state::desired::plan::Request;
+use punctual_validate::problem::{Code, Error};
+
+const OPEN: &[&str] = &[
+    "acceptDrift",
+    "applyPlan",
+    "approvePlan",
+    "createPlan",
+    "createRollback",
+    "fixDrift",
+    "getPlan",
+    "getResource",
+    "getResourceHealth",
+    "listDrift",
+    "listPlanChanges",
+    "listPlans",
+    "listProviders",
+    "listResourceOperations",
+    "listResourceVersions",
+    "listResources",
+    "rejectPlan",
+    "reopenPlan",
+    "steerResource",
+];
+
+/// Lets a route of the control plane accept tokens with grants, and checks the plan or resource in its path.
+pub(crate) fn guarded(route: Route) -> Route {
+    Route {
+        takes_grants: OPEN.contains(&route.id),
+        guard: Some(check_granted),
+        ..route
+    }
+}
+
+fn is_granted(rights: &Rights, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
+    let mut granted = rights.token.iter().flat_map(|token| list(&token.spec));
+    rights.is_whole() || granted.any(|pattern| covers(pattern, name))
+}
+
+fn reaches_collection(rights: &Rights, name: &str) -> bool {
+    is_granted(rights, name, |spec| &spec.collections)
+}
+
+pub(crate) fn reaches_provider(rights: &Rights, name: &str) -> bool {
+    name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
+}
+
+/// Why the token cannot use a resource in this state.
+fn objection(rights: &Rights, name: &ResourceName, state: &DesiredState) -> Option<&'static str> {
+    if rights.is_whole() {
+        return None;
+    }
+    let reaches_queue = || {
+        let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
+        name.kind == ResourceKind::Schedule
+            && (state.foreign.is_some()
+                || rights.reaches_queue(spec["queue"].as_str().unwrap_or("default")))
+    };
+    if !matches!(
+        name.kind,
+        ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
+    ) {
+        Some(
+            "a token that is limited to some tenants can manage only schedules, calendars and channels",
+        )
+    } else if !name.tenant().is_some_and(|it| rights.reaches_tenant(it)) {
+        Some("the token cannot access this tenant")
+    } else if !reaches_provider(rights, &state.provider) {
+        Some("the token was not granted this provider (--for-provider)")
+    } else if !rights.reaches_all_queues() && !reaches_queue() {
+        Some("the token cannot access all queues that this resource affects")
+    } else {
+        None
+    }
+}
+
+pub(crate) fn reaches_resource(rights: &Rights, row: &ResourceSpec) -> bool {
+    reaches_collection(rights, &row.collection)
+        && objection(rights, &row.name, &row.desired).is_none()
+}
+
+fn objection_to_change(rights: &Rights, change: &PlannedChange) -> Option<&'static str> {
+    let mut sides = change.before.iter().chain(&change.after);
+    sides.find_map(|side| objection(rights, &change.name, side))
+}
+
+/// A plan is visible only as a whole.
+pub(crate) fn reaches_plan(
+    rights: &Rights,
+    registry: Registry<'_>,
+    plan: &ChangePlan,
+) -> Result<bool, Error> {
+    if rights.is_whole() || !reaches_collection(rights, &plan.frozen.collection) {
+        return Ok(rights.is_whole());
+    }
+    let changes = registry.changes(plan)?;
+    Ok(changes
+        .iter()
+        .all(|change| objection_to_change(rights, change).is_none()))
+}
+
+fn forbidden(name: &ResourceName, why: &str) -> Error {
+    Error::new(
+        Code::Forbidden,
+        format!("{name}: {why}; remove its manifest, or use another token"),
+    )
+}
+
+pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), Error> {
+    if reaches_collection(rights, collection) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the token was not granted the collection {collection:?}; use a token with --for-collection"
+    );
+    Err(Error::new(Code::Forbidden, detail))
+}
+
+/// Runs before the request is planned, so that no planning error reveals another team's resources.
+pub(super) fn check_request(
+    rights: &Rights,
+    registry: Registry<'_>,
+    request: &Request,
+) -> Result<(), Error> {
+    if rights.is_whole() {
+        return Ok(());
+    }
+    check_collection(rights, &request.collection)?;
+    for (name, wanted) in &request.wanted {
+        if let Some(why) = wanted.as_ref().and_then(|it| objection(rights, name, it)) {
+            return Err(forbidden(name, why));
+        }
+        let job = wanted
+            .as_ref()
+            .map(|it| registry.external(it))
+            .transpose()?;
+        for holder in job
+            .flatten()
+            .and_then(|job| job.resource)
+            .iter()
+            .chain([name])
+        {
+            if registry
+                .resource(holder)?
+                .is_some_and(|row| !reaches_resource(rights, &row))
+            {
+                return Err(forbidden(
+                    name,
+                    "its name or external_name belongs to a resource that the token cannot access",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// An adoption also changes an object that no manifest describes.
+pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
+    changes.iter().try_for_each(|change| {
+        objection_to_change(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
+    })
+}
+
+/// A plan or resource that the token cannot access is reported as not found.
+pub(super) fn check_names(
+    rights: &Rights,
+    registry: Registry<'_>,
+    plan: Option<&String>,
+    resource: Option<&String>,
+) -> Result<(), Error> {
+    if let Some(id) = plan
+        && !reaches_plan(rights, registry, &shown::plan_row(registry, id)?)?
+    {
+        return Err(ControlRefusal::PlanNotFound.into());
+    }
+    let name = resource.and_then(|name| ResourceName::parse(name));
+    match name
+        .map(|name| registry.resource(&name))
+        .transpose()?
+        .flatten()
+    {
+        Some(row) if !reaches_resource(rights, &row) => Err(shown::no_resource()),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the plan or resource in the path of a request.
+pub(crate) fn check_granted(api: &Api, call: &Call) -> Result<(), Error> {
+    let (plan, resource) = (call.path.get("plan"), call.path.get("resource"));
+    if call.rights.is_whole() || plan.or(resource).is_none() {
+        return Ok(());
+    }
+    let (view, ..) = api.replica.view();
+    check_names(&call.rights, Registry(view.as_ref()), plan, resource)
+}

@@ -1,0 +1,137 @@
+//! Metrics of the control plane. They are read off the replicated state, so every node shows the same.
+//!
+//! Callers: `/metrics`, and the overview. Invariant: counting walks all managed resources, and takes at most a twentieth of
+//! the time however often it is asked for.
+
+use std::sync::Arc;
+
+use crate::summary::{control_summary, health_states};
+use punctual_api::Api;
+use punctual_leader::metric::{Figure, Value};
+use punctual_validate::problem::Error;
+use punctual_wire::{BrakeState, FullSummary};
+
+/// A count is kept for so many times the time that it took.
+const KEPT: u64 = 20;
+
+punctual_leader::metrics! {
+    /// Metrics of manifests, plans and providers.
+    ControlMetric {
+        Resources: Gauge "resources" Count ["sync"]
+            "Resources that manifests manage, by health: a sync state such as `in_sync`, or `failing`, `not_running` or `paused`."
+            => "Resources that are `failed` or `quarantined` need an operator; `unknown` resolves automatically. `punctual drift list` says what to do.";
+        DriftAge: Gauge "drift_age_seconds" Seconds []
+            "Age of the oldest drift that is not ignored."
+            => "Alert if a resource stays out of sync for over an hour. `punctual drift fix` restores a resource, and `punctual drift accept` keeps the change.";
+        CollectionResources: Gauge "collection_resources" Count ["collection" "sync"]
+            "Managed resources by collection and health. Use it to route alerts to teams.";
+        CollectionDriftAge: Gauge "collection_drift_age_seconds" Seconds ["collection"]
+            "`punctual_drift_age_seconds` for each collection.";
+        Unfinished: Gauge "plans_unfinished" Count ["collection"]
+            "Plans that are partly applied and have made no progress for 10 seconds."
+            => "Finish these plans with `punctual apply --plan HASH`, or reject them.";
+        Backlog: Gauge "steps_due" Count []
+            "Number of updates of external jobs that are ready to continue.";
+        BacklogAge: Gauge "step_due_age_seconds" Seconds []
+            "Longest time that an update of an external job has been waiting to continue."
+            => "Alert if an update waits over 15 minutes: a provider is down, paused or has no worker, or a policy blocks the update.";
+        UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
+            "Age of the oldest request to a provider whose outcome is unknown."
+            => "Alert above 5 minutes: the provider cannot be read, so it is unknown whether a write took effect.";
+        Awaiting: Gauge "plans_awaiting_approval" Count []
+            "Plans that wait for approval.";
+        ApprovalAge: Gauge "plan_approval_age_seconds" Seconds []
+            "Age of the oldest plan that waits for approval.";
+        Denials: Gauge "policy_denials" Count ["rule"]
+            "Denials by each policy rule. It counts updates in progress, and plans from the last hour. Rules that deny nothing are not listed.";
+        Stale: Gauge "provider_stale" Count ["provider"]
+            "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
+            => "While it is 1, changes to the provider's jobs may go undetected. `punctual provider list` says why.";
+        ScanAge: Gauge "provider_scan_age_seconds" Seconds ["provider"]
+            "Time since the provider's last complete scan began; absent before the first.";
+        Braked: Gauge "provider_brake_engaged" Count ["provider"]
+            "1 while the provider's circuit breaker is engaged, so that only single trial requests are sent to it.";
+        Unmanaged: Gauge "provider_unmanaged_jobs" Count ["provider"]
+            "Jobs at the provider that have no manifest.";
+        Sent: Counter "provider_calls_total" Count ["provider"]
+            "Writes to the provider that were authorised since it was created. Every node reports the cluster's total, so aggregate with `max`.";
+        Throttled: Counter "provider_calls_throttled_total" Count ["provider"]
+            "Writes that the provider throttled.";
+        Resolved: Counter "provider_calls_resolved_total" Count ["provider"]
+            "Writes to the provider whose response was lost and whose outcome was later observed.";
+    }
+}
+
+fn collection_figures(summary: &FullSummary, all: &mut Vec<Figure>) {
+    use ControlMetric as M;
+    for (name, it) in &summary.added.collections {
+        let name = name.as_str();
+        for state in health_states() {
+            let count = it.resources.get(state).copied().unwrap_or_default();
+            all.push(M::CollectionResources.figure(&[name, state], Value::Whole(count)));
+        }
+        all.push(M::CollectionDriftAge.figure(&[name], Value::seconds(it.drift_age_ms)));
+        let unfinished = it.unfinished_plans.len() as u64;
+        all.push(M::Unfinished.figure(&[name], Value::Whole(unfinished)));
+    }
+}
+
+/// Blocks, as `control_summary` does.
+pub fn recent_summary(api: &Api) -> Result<Arc<FullSummary>, Error> {
+    let (mut counted, clock) = (api.metrics.counted.lock(), api.runtime.clock());
+    let began = clock.monotonic().0;
+    if counted.1 <= began {
+        let summary = Arc::new(control_summary(api)?);
+        *counted = (
+            summary,
+            began + clock.monotonic().0.saturating_sub(began) * KEPT,
+        );
+    }
+    Ok(Arc::clone(&counted.0))
+}
+
+pub fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
+    use ControlMetric as M;
+    let (summary, now) = (recent_summary(api)?, api.leader.now().shown());
+    let it = &summary.base;
+    collection_figures(&summary, all);
+    for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
+        all.extend(
+            counts
+                .iter()
+                .map(|(label, count)| metric.figure(&[label], Value::Whole(*count))),
+        );
+    }
+    for (metric, value) in [
+        (M::DriftAge, Value::seconds(it.drift_age_ms)),
+        (M::Backlog, Value::Whole(it.backlog)),
+        (M::BacklogAge, Value::seconds(it.backlog_age_ms)),
+        (M::UnknownAge, Value::seconds(it.unknown_age_ms)),
+        (M::Awaiting, Value::Whole(it.awaiting_approval)),
+        (M::ApprovalAge, Value::seconds(it.approval_age_ms)),
+    ] {
+        all.push(metric.figure(&[], value));
+    }
+    for provider in &it.providers {
+        let label = &[provider.name.as_str()];
+        for (metric, value) in [
+            (M::Stale, provider.stale.into()),
+            (
+                M::Braked,
+                (provider.breaker == Some(BrakeState::Engaged)).into(),
+            ),
+            (M::Unmanaged, provider.unmanaged),
+            (M::Sent, provider.sent_total),
+            (M::Throttled, provider.throttled_total),
+            (M::Resolved, provider.resolved_total),
+        ] {
+            all.push(metric.figure(label, Value::Whole(value)));
+        }
+        all.extend(
+            provider
+                .watermark
+                .map(|at| M::ScanAge.figure(label, Value::seconds(now.since(at.0).0))),
+        );
+    }
+    Ok(())
+}

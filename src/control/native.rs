@@ -1,0 +1,295 @@
+//! This scheduler's own objects as resources: how each kind is observed, and which commands carry a change out.
+
+use serde_json::Value;
+
+use crate::provider_plan::provider_item;
+use punctual_api::actions::schedules::{Body, Put, is_due};
+use punctual_api::actions::{self, Purpose};
+use punctual_api::call::Call;
+use punctual_api::leases::queue_name_of;
+use punctual_api::{Api, reads};
+use punctual_base::ids::{QueueId, Revision, TenantId};
+use punctual_calendar::ZoneData;
+use punctual_calendar::planner::{self, CatchUp};
+use punctual_manifest::{
+    Checker, calendar_id, channels, converted, id, policy, schedule_id, value,
+};
+use punctual_model::command::Expect;
+use punctual_model::command::admin::{PutQueue, PutTenant};
+use punctual_model::command::control::{ObjectWrite, PlanItem};
+use punctual_model::command::schedules::{PauseSchedule, PutCalendar, PutSchedule, ResumeSchedule};
+use punctual_model::control::{
+    ChangeAction, PlannedChange, PolicyStatus, PolicyVersion, ResourceKind, ResourceName,
+};
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::reader::Reader;
+use punctual_validate::body;
+use punctual_validate::convert::calendar;
+use punctual_validate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
+use punctual_validate::convert::schedule::spec_out;
+use punctual_validate::issues::At;
+use punctual_validate::problem::Error;
+
+pub(super) fn schedule(
+    reader: &Reader<'_>,
+    name: &ResourceName,
+) -> Result<Option<(Schedule, ScheduleStatus)>, Error> {
+    let (tenant, id) = schedule_id(name)?;
+    match reader.tenant_numbers.get(&tenant) {
+        Some(no) => Ok(reader.schedule(*no, &id)?),
+        None => Ok(None),
+    }
+}
+
+/// Revision and canonical definition of an object, to be compared with the definition `wanted`.
+pub(super) fn observe(
+    reader: &Reader<'_>,
+    checker: &Checker,
+    name: &ResourceName,
+    wanted: &str,
+) -> Result<Option<(Revision, String)>, Error> {
+    let found = match name.kind {
+        ResourceKind::Tenant => {
+            let row = reader
+                .tenant_numbers
+                .get(name.name.as_str())
+                .and_then(|no| reader.tenants.get(no));
+            row.map(|row| (row.revision, value(&tenant_spec_out(&row.spec))))
+        }
+        ResourceKind::Queue => {
+            let row = reader
+                .queue_numbers
+                .get(name.name.as_str())
+                .and_then(|no| reader.queues.get(no));
+            row.map(|row| (row.revision, value(&queue_spec_out(&row.spec))))
+        }
+        ResourceKind::Schedule => schedule(reader, name)?.map(|(row, _)| {
+            let mut shown = spec_out(&row.spec, queue_name_of(reader, row.queue), false);
+            // A write without an anchor keeps the one that is there.
+            let wanted: Value = serde_json::from_str(wanted).unwrap_or_default();
+            shown.base.rule.anchor = shown
+                .base
+                .rule
+                .anchor
+                .filter(|_| !wanted["rule"]["anchor"].is_null());
+            (row.revision, value(&shown))
+        }),
+        ResourceKind::Calendar => {
+            let (tenant, id) = calendar_id(name)?;
+            let row = reader
+                .tenant_numbers
+                .get(&tenant)
+                .and_then(|no| reader.almanac.versions(*no, id.as_str()).first());
+            row.map(|row| (row.revision, value(&calendar::spec_out(&row.spec))))
+        }
+        ResourceKind::Channel => channels::observe(reader, name),
+        ResourceKind::Policy | ResourceKind::Provider => None,
+    };
+    found
+        .map(|(revision, shown)| {
+            let shown = channels::join(shown?, channels::present(reader, name))?;
+            Ok((revision, checker.canonical(name, &shown)?))
+        })
+        .transpose()
+}
+
+/// Leaves nothing to the schedule's queue: a canonical form cannot tell a default from a field that was left out, and what is
+/// written must be what was approved.
+fn whole(spec: &str) -> Result<Box<punctual_wire::FullSchedule>, Error> {
+    let body::ScheduleBody(mut full) = body::read(spec.as_bytes())?;
+    let body = &mut full.base;
+    body.priority
+        .get_or_insert(punctual_validate::defaults::PRIORITY);
+    body.retry.get_or_insert_default();
+    body.timeouts.get_or_insert_default();
+    Ok(Box::new(full))
+}
+
+pub(crate) fn active_zones(api: &Api) -> ZoneData {
+    let almanac = api.replica.resident().almanac.clone();
+    api.compiler.zones(&almanac)
+}
+
+/// Reads definitions as of now.
+pub(crate) fn checker(api: &Api, now: punctual_base::time::Timestamp) -> Result<Checker, Error> {
+    let mut checker = Checker::new(active_zones(api), now)?;
+    checker.level = api.replica.resident().cluster.level();
+    Ok(checker)
+}
+
+/// How a change is carried out now. `None`: something of its schedule is due, and must be decided first.
+pub(super) fn plan_item(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+) -> Result<Option<PlanItem>, Error> {
+    // Apply compares the change's base.
+    let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
+    let (spec, subscribe) = channels::wanted(&api.state(call), change)?;
+    match (change.name.kind, spec.as_deref()) {
+        _ if change.action == ChangeAction::Release || change.is_foreign() => {}
+        (ResourceKind::Provider, _) => return provider_item(api, call, change).map(Some),
+        (ResourceKind::Schedule, _) => {
+            return Ok(
+                schedule_writes(api, call, change)?.map(|writes| PlanItem { writes, ..item })
+            );
+        }
+        (ResourceKind::Tenant, Some(spec)) => {
+            let tenant = id(TenantId::new(name))?;
+            let spec = converted(spec, |issues, wire| tenant_spec(issues, &wire, &tenant))?;
+            item.writes.push(ObjectWrite::PutTenant(PutTenant {
+                tenant,
+                spec,
+                expect,
+            }));
+        }
+        (ResourceKind::Queue, Some(spec)) => {
+            let queue = id(QueueId::new(name))?;
+            let spec = converted(spec, |issues, wire| queue_spec(issues, wire, &queue))?;
+            item.writes.push(ObjectWrite::PutQueue(PutQueue {
+                queue,
+                spec,
+                expect,
+            }));
+        }
+        (ResourceKind::Calendar, Some(spec)) => {
+            let (tenant, id) = calendar_id(&change.name)?;
+            let spec = Some(calendar::spec(body::read(spec.as_bytes())?, &id)?.into());
+            item.writes.push(ObjectWrite::PutCalendar(PutCalendar {
+                tenant,
+                id,
+                spec,
+                expect,
+            }));
+        }
+        (ResourceKind::Channel, Some(spec)) => {
+            item.writes.push(channels::write(&change.name, spec)?)
+        }
+        (ResourceKind::Policy, Some(spec)) => {
+            let version =
+                policy::version(&At::Root, name, policy::read(spec)?, &active_zones(api))?;
+            item.policy = Some(PolicyVersion {
+                spec: spec.to_owned(),
+                ..version
+            });
+        }
+        (ResourceKind::Policy, None) => {
+            item.policy = Some(PolicyVersion {
+                policy_id: name.clone(),
+                status: PolicyStatus::Retired,
+                ..PolicyVersion::default()
+            });
+        }
+        // They serve on while they are held.
+        (_, None) => {}
+    }
+    item.writes.extend(subscribe);
+    Ok(Some(item))
+}
+
+fn schedule_writes(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+) -> Result<Option<Vec<ObjectWrite>>, Error> {
+    let ((tenant, id), expect, now) = (
+        schedule_id(&change.name)?,
+        Expect::Any,
+        api.leader.now().shown(),
+    );
+    let present = schedule(&api.state(call), &change.name)?;
+    let Some(after) = &change.after else {
+        return Ok(match present.map(|(_, status)| status) {
+            Some(status) if is_due(call, &status, now) => None,
+            Some(ScheduleStatus {
+                state: ScheduleState::Completed { .. },
+                ..
+            })
+            | None => Some(Vec::new()),
+            Some(_) => Some(vec![ObjectWrite::Pause(PauseSchedule {
+                tenant,
+                id,
+                expect,
+                until: None,
+            })]),
+        });
+    };
+    // The target of a move waits for the cut.
+    let moves_here = change.before.iter().any(|before| before.foreign.is_some());
+    let pause = moves_here.then(|| {
+        ObjectWrite::Pause(PauseSchedule {
+            tenant: tenant.clone(),
+            id: id.clone(),
+            expect,
+            until: None,
+        })
+    });
+    let mut put = None;
+    // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
+    if change
+        .before
+        .as_ref()
+        .is_none_or(|before| moves_here || before.spec != after.spec)
+    {
+        let wanted = Put {
+            tenant,
+            id,
+            body: Body::Whole(whole(&after.spec)?),
+            expect,
+            of_body: false,
+            drops_pending: false,
+            purpose: Purpose::unkeyed(None),
+            together: None,
+        };
+        put = actions::schedules::plan_put(api, call, &wanted)?;
+        if put.is_none() {
+            return Ok(None);
+        }
+    }
+    let resume = resumption(api, call, change, present, put.as_ref())?;
+    let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
+    Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
+}
+
+/// Ends the pause of a hold.
+fn resumption(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+    present: Option<(Schedule, ScheduleStatus)>,
+    put: Option<&PutSchedule>,
+) -> Result<Option<ObjectWrite>, Error> {
+    let ((tenant, id), expect) = (schedule_id(&change.name)?, Expect::Any);
+    let resumes = change.action == ChangeAction::Restore
+        && api
+            .state(call)
+            .registry()
+            .resource(&change.name)?
+            .is_some_and(|row| row.paused_by_hold);
+    let mut resume = None;
+    if let Some((mut row, mut status)) =
+        present.filter(|(_, status)| resumes && matches!(status.state, ScheduleState::Paused(_)))
+    {
+        // It is resumed as the put leaves it.
+        if let Some(put) = put
+            && (put.spec != row.spec || api.state(call).queue_name(row.queue) != Some(&put.queue))
+        {
+            (row.generation, row.spec, status.cursor) =
+                (row.generation + 1, put.spec.clone(), put.plan.cursor);
+            status.basis = put.basis;
+        }
+        let rule = reads::compiled(api, &api.state(call), &tenant, (&row, &status))?;
+        let decision =
+            planner::plan_resume(&status, &rule, api.leader.now().shown(), CatchUp::None);
+        let (seen, plan, steps) = (planner::seen(&row, &status), decision.plan, decision.steps);
+        resume = Some(ObjectWrite::Resume(ResumeSchedule {
+            tenant,
+            id,
+            expect,
+            seen,
+            plan,
+            steps,
+        }));
+    }
+    Ok(resume)
+}

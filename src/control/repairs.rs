@@ -1,0 +1,430 @@
+//! Evaluates policies for operations at providers, and collects the automatic repairs that they hold into a plan.
+//!
+//! Invariant: a repair is counted from the log entry that starts it, and evaluated later. So however workers interleave, no
+//! more repairs pass than the blast radius allows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::planning::{Source, create_plan};
+use super::{as_leader, grants, native};
+use punctual_api::Api;
+use punctual_api::access::Rights;
+use punctual_api::actions::Purpose;
+use punctual_api::call::Call;
+use punctual_base::limits;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_manifest::Checker;
+use punctual_model::command::control::{PlanReview, ReviewPlan};
+use punctual_model::control::{
+    ChangeAction, ChangePlan, ControlState, Evaluation, PlannedChange, ResourceName, ResourceSpec,
+    RuleEffect,
+};
+use punctual_model::provider::{BlockedBy, Reconciliation, StepPurpose, StepStatus};
+use punctual_state::control::Registry;
+use punctual_state::desired::plan::Request;
+use punctual_state::desired::steps::{self, AUTOMATIC};
+use punctual_state::desired::{gate, verdict};
+use punctual_validate::problem::Error;
+use punctual_wire as wire;
+
+/// Repairs by one author in one collection count as one change for this long.
+const TOGETHER: Millis = Millis::hours(1);
+
+/// An operation as the change that policies judge.
+fn change_of(registry: Registry<'_>, row: &Reconciliation) -> Result<PlannedChange, Error> {
+    let (operation, desired) = (&row.operation, &row.site.desired);
+    let before = match operation.purpose {
+        StepPurpose::Repair => Some(desired.clone()),
+        _ => registry
+            .version(&row.name, operation.resource_version.saturating_sub(1))?
+            .map(|old| old.desired),
+    };
+    Ok(PlannedChange {
+        name: row.name.clone(),
+        action: operation.action,
+        before,
+        after: (operation.action != ChangeAction::Delete).then(|| desired.clone()),
+        is_repair: operation.repair_at.is_some(),
+        ..PlannedChange::default()
+    })
+}
+
+/// Taking over another owner's job is an adoption. A move or a deletion also remains what it is.
+fn changes_of(registry: Registry<'_>, row: &Reconciliation) -> Result<Vec<PlannedChange>, Error> {
+    let change = change_of(registry, row)?;
+    if !change.is_repair || !row.subject().takes_over {
+        return Ok(vec![change]);
+    }
+    let adoption = PlannedChange {
+        action: ChangeAction::Adopt,
+        ..change.clone()
+    };
+    let own = (change.purpose() != StepPurpose::Repair).then_some(change);
+    Ok(own.into_iter().chain([adoption]).collect())
+}
+
+fn rows_of(registry: Registry<'_>, members: &[ResourceSpec]) -> Result<Vec<Reconciliation>, Error> {
+    let external = members.iter().filter(|it| it.desired.foreign.is_some());
+    let rows = external.filter_map(|it| registry.reconciliation(&it.name).transpose());
+    Ok(rows.collect::<Result<_, _>>()?)
+}
+
+fn limits_blast_radius(policies: &ControlState) -> bool {
+    let mut rules = policies.policies.values().flatten().map(|it| &it.rules);
+    rules.any(|it| {
+        it.max_changes
+            .or(it.max_deletes)
+            .or(it.max_percent)
+            .is_some()
+    })
+}
+
+fn is_held_automatic(row: &Reconciliation) -> bool {
+    steps::is_held(row) && row.operation.author == AUTOMATIC && row.quarantine.is_none()
+}
+
+/// Asks for the stored version of each resource, so that the plan has a change for those that drifted or failed.
+pub(super) fn request(
+    registry: Registry<'_>,
+    rights: &Rights,
+    fix: &wire::FixDrift,
+) -> Result<Request, Error> {
+    let members = registry.resources(Some(&fix.collection), None, usize::MAX)?;
+    let selected = members.into_iter().filter(|row| {
+        let is_there = fix
+            .provider
+            .as_ref()
+            .is_none_or(|name| *name == row.desired.provider);
+        is_there && row.held_until.is_none() && grants::reaches_resource(rights, row)
+    });
+    Ok(Request {
+        collection: fix.collection.clone(),
+        wanted: selected.map(|row| (row.name, Some(row.desired))).collect(),
+        is_partial: true,
+        ..Request::default()
+    })
+}
+
+/// As [`request`], for the automatic repairs that wait for approval.
+pub(super) fn request_held(registry: Registry<'_>, collection: &str) -> Result<Request, Error> {
+    let members = registry.resources(Some(collection), None, usize::MAX)?;
+    let held = rows_of(registry, &members)?
+        .into_iter()
+        .filter(is_held_automatic);
+    Ok(Request {
+        collection: collection.to_owned(),
+        wanted: held.map(|row| (row.name, Some(row.site.desired))).collect(),
+        is_partial: true,
+        ..Request::default()
+    })
+}
+
+/// A plan that makes a held repair needs the approvals that the repair needs. Otherwise small plans could split a mass repair.
+pub(super) fn inherit_approvers(
+    registry: Registry<'_>,
+    changes: &[PlannedChange],
+    evaluation: &mut Evaluation,
+) -> Result<(), Error> {
+    for change in changes.iter().filter(|change| change.is_repair) {
+        let row = registry
+            .reconciliation(&change.name)?
+            .filter(steps::is_held);
+        let held = row.map(|row| row.operation.evaluation);
+        let Some(held) = held.filter(|it| it.policy_version == evaluation.policy_version) else {
+            continue;
+        };
+        for (policy, approvers) in held.required {
+            if evaluation
+                .required
+                .insert(policy.clone(), approvers)
+                .is_none()
+            {
+                let own = held
+                    .findings
+                    .iter()
+                    .filter(|it| it.policy == policy && it.effect == RuleEffect::Approval);
+                evaluation.findings.extend(own.cloned());
+                let passed = format!("policy {policy} ");
+                evaluation
+                    .allowed_by
+                    .retain(|text| !text.starts_with(&passed));
+            }
+        }
+    }
+    evaluation.findings.sort();
+    evaluation.findings.truncate(limits::FINDINGS.longest());
+    Ok(())
+}
+
+/// What to do about an operation that waits for approval.
+pub(super) fn advice(row: &Reconciliation) -> String {
+    let operation = &row.operation;
+    let names = Vec::from_iter(operation.evaluation.required.keys().cloned()).join(", ");
+    match operation.repair_at {
+        None => format!(
+            "a newer policy ({names}) requires approval: run `punctual resource approve`, or roll back"
+        ),
+        Some(_) if operation.author == AUTOMATIC => format!(
+            "policy {names} requires approval of the automatic repair: approve and apply its plan (`punctual plans list -c {}`)",
+            row.collection
+        ),
+        Some(_) => format!(
+            "policy {names} requires approval of the repair: ask its approvers to run `punctual resource approve`"
+        ),
+    }
+}
+
+/// Shows in `health` how the policies will block an operation that no worker has reported on yet.
+pub(crate) fn preview(
+    mut row: Reconciliation,
+    evaluation: Evaluation,
+    health: &mut wire::ResourceHealth,
+) {
+    row.operation.evaluation = evaluation;
+    let (evaluation, missing) = (
+        &row.operation.evaluation,
+        steps::approvals_missing(&row.operation),
+    );
+    let may_block = row.operation.purpose != StepPurpose::Undo;
+    let (blocked, action) = if may_block && gate::says(evaluation, RuleEffect::Deny) {
+        (BlockedBy::PolicyRecheck, verdict::describe(evaluation))
+    } else if missing > 0 {
+        (BlockedBy::Approval, Some(advice(&row)))
+    } else if may_block && gate::says(evaluation, RuleEffect::Wait) {
+        (BlockedBy::Window, verdict::describe(evaluation))
+    } else {
+        return;
+    };
+    if let Some(operation) = &mut health.operation {
+        (operation.status, operation.blocked) = (StepStatus::Blocked, Some(blocked));
+        (operation.approvals_missing, health.action) = (missing, action);
+    }
+}
+
+/// The resource's row and a new evaluation, if it has an open operation whose evaluation is out of date.
+pub(crate) async fn evaluate_operation(
+    api: &Arc<Api>,
+    call: &Call,
+    name: &ResourceName,
+) -> Result<Option<(Reconciliation, Evaluation)>, Error> {
+    let checker = native::checker(api, api.leader.now())?;
+    let (row, policies, changes) = {
+        let reader = api.state(call);
+        let registry = reader.registry();
+        let Some(row) = registry
+            .reconciliation(name)?
+            .filter(|row| row.step().is_some())
+        else {
+            return Ok(None);
+        };
+        let policies = registry.state()?;
+        if gate::is_current(&row.operation.evaluation, &policies, checker.now) {
+            return Ok(None);
+        }
+        let changes = changes_of(registry, &row)?;
+        (row, policies, changes)
+    };
+    if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
+        let evaluation = checker.judge(&policies, &row.collection, (&changes, &[]), &[]);
+        return Ok(Some((row, evaluation)));
+    }
+    api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, mut recent) = (Registry(view.as_ref()), Vec::new());
+        let members = registry.resources(Some(&row.collection), None, usize::MAX)?;
+        for other in rows_of(registry, &members)? {
+            let counts = |at| other.step().is_some() || checker.now.since(at) < TOGETHER;
+            if other.name != row.name
+                && other.operation.author == row.operation.author
+                && other.operation.repair_at.is_some_and(counts)
+            {
+                recent.push(change_of(registry, &other)?);
+            }
+        }
+        let evaluation = checker.judge(&policies, &row.collection, (&changes, &recent), &members);
+        Ok(Some((row, evaluation)))
+    })
+    .await
+}
+
+/// Updates the plans of held repairs after a step or a scan. A failure is only logged, because the next scan tries again.
+pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: After) {
+    let has_policies = api
+        .state(call)
+        .registry()
+        .state()
+        .is_ok_and(|it| !it.policies.is_empty());
+    if call.rehearsal.is_some() || !has_policies {
+        return;
+    }
+    let (call, waits_for_others) = (as_leader(call), matches!(after, After::Step(_)));
+    let collections = api.long_read(move |api| {
+        after.collections(Registry(api.replica.view().0.as_ref()), api.leader.now())
+    });
+    for collection in collections.await.unwrap_or_default() {
+        if let Err(error) = plan_held(api, &call, collection.clone(), waits_for_others).await {
+            tracing::warn!(
+                collection,
+                error = error.detail,
+                "no plan could be created for the automatic repairs that wait for approval"
+            );
+        }
+    }
+}
+
+async fn plan_held(
+    api: &Arc<Api>,
+    call: &Call,
+    collection: String,
+    waits_for_others: bool,
+) -> Result<(), Error> {
+    let _turn = api.locks.hold(format!("repairs {collection}")).await;
+    let name = collection.clone();
+    let survey = api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        Survey::of(api, Registry(view.as_ref()), &name)
+    });
+    let Survey {
+        has_unevaluated,
+        needs_plan,
+        outdated,
+    } = survey.await?;
+    if has_unevaluated && waits_for_others {
+        return Ok(());
+    }
+    let mut newest = String::new();
+    if needs_plan {
+        newest = create_plan(api, call, Source::HeldRepairs(collection))
+            .await?
+            .plan_hash;
+    }
+    for (hash, name) in outdated.into_iter().filter(|(hash, _)| *hash != newest) {
+        let command = ReviewPlan {
+            hash,
+            review: PlanReview::Stale(name),
+        };
+        let _unless_it_has_ended = api
+            .carry(call, &Purpose::unkeyed(None), command.into())
+            .await?;
+    }
+    Ok(())
+}
+
+/// What may have changed the set of held repairs.
+pub(super) enum After {
+    /// An automatic repair in this collection was evaluated.
+    Step(String),
+    /// This provider was scanned.
+    Scan(String),
+}
+
+impl After {
+    fn collections(
+        self,
+        registry: Registry<'_>,
+        now: Timestamp,
+    ) -> Result<BTreeSet<String>, Error> {
+        let provider = match self {
+            Self::Step(collection) => return Ok([collection].into()),
+            Self::Scan(provider) => provider,
+        };
+        let mut found = BTreeSet::new();
+        for name in registry
+            .externals(&provider)?
+            .into_iter()
+            .filter_map(|it| it.resource)
+        {
+            found.extend(
+                registry
+                    .reconciliation(&name)?
+                    .filter(is_held_automatic)
+                    .map(|row| row.collection),
+            );
+        }
+        let plans = registry.plans()?.into_iter();
+        let waiting = plans.filter(|plan| is_untouched(plan, now));
+        found.extend(waiting.map(|plan| plan.frozen.collection));
+        Ok(found)
+    }
+}
+
+/// Whether it is an open plan of automatic repairs that nobody has approved or begun.
+fn is_untouched(plan: &ChangePlan, now: Timestamp) -> bool {
+    plan.author.by == AUTOMATIC
+        && plan.applied == 0
+        && plan.approvals.is_empty()
+        && gate::closed(plan, now).is_none()
+}
+
+/// The held repairs of one collection, compared with its plans.
+struct Survey {
+    /// More repairs may be held in a moment.
+    has_unevaluated: bool,
+    needs_plan: bool,
+    /// Hashes of the plans for an earlier set of held repairs, each with one of its resources.
+    outdated: Vec<(String, ResourceName)>,
+}
+
+impl Survey {
+    fn of(api: &Api, registry: Registry<'_>, collection: &str) -> Result<Self, Error> {
+        let (now, policies) = (api.leader.now(), registry.state()?);
+        let rows = rows_of(
+            registry,
+            &registry.resources(Some(collection), None, usize::MAX)?,
+        )?;
+        let held: Vec<_> = rows
+            .iter()
+            .filter(|row| is_held_automatic(row))
+            .map(|row| &row.name)
+            .collect();
+        let mut survey = Self {
+            has_unevaluated: rows.iter().any(|row| {
+                row.step().is_some()
+                    && row.operation.author == AUTOMATIC
+                    && !gate::is_current(&row.operation.evaluation, &policies, now)
+            }),
+            needs_plan: !held.is_empty(),
+            outdated: Vec::new(),
+        };
+        for plan in registry
+            .plans()?
+            .into_iter()
+            .filter(|it| it.frozen.collection == collection)
+        {
+            let stands = plan.rejected.is_some() || gate::closed(&plan, now).is_none();
+            let is_same_size = plan.frozen.change_count() as usize == held.len();
+            if !(is_untouched(&plan, now) || (stands && is_same_size)) {
+                continue;
+            }
+            let changes = registry.changes(&plan)?;
+            let is_same = changes.iter().all(|it| it.is_repair)
+                && changes.iter().map(|it| &it.name).eq(held.iter().copied());
+            if is_same && registry.moved(&api.replica.resident(), &changes)?.is_none() {
+                survey.needs_plan = false;
+            } else if let Some(first) = changes.first().filter(|_| is_untouched(&plan, now)) {
+                survey
+                    .outdated
+                    .push((plan.frozen.hash.clone(), first.name.clone()));
+            }
+        }
+        Ok(survey)
+    }
+}
+
+/// What the policies of `state` say of changes to a collection.
+pub(crate) fn evaluate(
+    checker: &Checker,
+    registry: Registry<'_>,
+    state: &ControlState,
+    collection: &str,
+    changes: &[PlannedChange],
+) -> Result<Evaluation, Error> {
+    let members = match state.policies.is_empty() || changes.is_empty() {
+        true => Vec::new(),
+        false => registry.resources(Some(collection), None, usize::MAX)?,
+    };
+    let mut evaluation = checker.judge(state, collection, (changes, &[]), &members);
+    inherit_approvers(registry, changes, &mut evaluation)?;
+    Ok(evaluation)
+}

@@ -1,0 +1,168 @@
+//! Decides how much of a plan may be applied next: rejections of the same changes, and the waves of a rollout.
+//!
+//! Invariant: a plan that contains all remaining changes of another plan continues that plan. So planning again, with or
+//! without further changes, gets past neither a rejection nor a wave.
+
+use std::collections::BTreeMap;
+
+use super::shown;
+use punctual_base::time::Timestamp;
+use punctual_model::control::{ChangePlan, PlannedChange, ResourceName, plan_id};
+use punctual_model::provider::{StepKind, StepPurpose, StepStatus};
+use punctual_state::control::Registry;
+use punctual_state::desired::gate;
+use punctual_validate::problem::{Code, Error};
+
+/// What a plan may do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Apply up to this many changes.
+    Apply(usize),
+    /// Wait until the providers have finished a wave.
+    Wait,
+    /// Stop the plan with this hash, for this reason.
+    Stop(String, String),
+}
+
+/// The rejected plans and unfinished rollouts whose remaining changes are all among `changes`.
+fn predecessors<'a>(
+    registry: Registry<'_>,
+    hash: &str,
+    changes: impl Iterator<Item = &'a PlannedChange>,
+    now: Timestamp,
+) -> Result<Vec<ChangePlan>, Error> {
+    let own: BTreeMap<&ResourceName, _> = changes
+        .map(|it| (&it.name, (&it.before, &it.after)))
+        .collect();
+    let are_own = |others: &[PlannedChange]| {
+        others
+            .iter()
+            .all(|it| own.get(&it.name) == Some(&(&it.before, &it.after)))
+    };
+    let mut found = Vec::new();
+    for plan in registry.plans()? {
+        let is_rolling = plan.applied > 0
+            && plan.evaluation.waves.is_some()
+            && gate::closed(&plan, now).is_none();
+        let left = plan.frozen.change_count().saturating_sub(plan.applied) as usize;
+        if plan.frozen.hash == hash || !(is_rolling || plan.rejected.is_some()) || left > own.len()
+        {
+            continue;
+        }
+        // Most plans differ in their next part, which saves reading the others.
+        if are_own(&registry.part_from(&plan, plan.applied)?) {
+            let all = registry.changes(&plan)?;
+            let rest = all.get(plan.applied as usize..).unwrap_or_default();
+            found.extend((!rest.is_empty() && are_own(rest)).then_some(plan));
+        }
+    }
+    Ok(found)
+}
+
+fn check_not_rejected(plans: &[ChangePlan]) -> Result<(), Error> {
+    match plans.iter().find(|plan| plan.rejected.is_some()) {
+        None => Ok(()),
+        Some(plan) => {
+            let id = plan_id(&plan.frozen.hash);
+            let detail = format!(
+                "this plan is blocked because it repeats the changes of plan {id}: {}",
+                shown::rejection(plan)
+            );
+            Err(Error::new(Code::PlanRejected, detail))
+        }
+    }
+}
+
+/// Fails if the plan with this hash contains a rejected plan.
+pub(super) fn check_rejections<'a>(
+    registry: Registry<'_>,
+    hash: &str,
+    changes: impl Iterator<Item = &'a PlannedChange>,
+    now: Timestamp,
+) -> Result<(), Error> {
+    check_not_rejected(&predecessors(registry, hash, changes, now)?)
+}
+
+pub(super) fn next(
+    registry: Registry<'_>,
+    plan: &ChangePlan,
+    now: Timestamp,
+) -> Result<Next, Error> {
+    if plan.applied == 0 {
+        let changes = registry.changes(plan)?;
+        let earlier = predecessors(registry, &plan.frozen.hash, changes.iter(), now)?;
+        check_not_rejected(&earlier)?;
+        for other in &earlier {
+            let next = next_of_waves(registry, other)?;
+            if !matches!(next, Next::Apply(_)) {
+                return Ok(next);
+            }
+        }
+    }
+    next_of_waves(registry, plan)
+}
+
+/// Only changes at providers count towards a wave, because the others cannot fail after they are applied.
+fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Error> {
+    let Some((waves, policy)) = &plan.evaluation.waves else {
+        return Ok(Next::Apply(usize::MAX));
+    };
+    let changes = registry.changes(plan)?;
+    let (done, left) = changes.split_at(changes.len().min(plan.applied as usize));
+    let started: Vec<_> = done.iter().filter(|it| it.reaches_provider()).collect();
+    let (first, size, count) = (
+        waves.first as usize,
+        (waves.size as usize).max(1),
+        started.len(),
+    );
+    let room = count
+        .checked_sub(first)
+        .map_or_else(|| first - count, |later| size - later % size);
+    let is_between_waves = count >= first && room == size;
+    if is_between_waves && left.iter().any(PlannedChange::reaches_provider) {
+        let (failed, is_running) = outcomes(registry, &started)?;
+        if let Some(example) = failed.first()
+            && (failed.len() > waves.max_failures as usize || failed.len() == count)
+        {
+            let why = format!(
+                "{} of {count} changes failed at their providers, such as {example} (too many failures for the gradual rollout of policy {policy})",
+                failed.len()
+            );
+            return Ok(Next::Stop(plan.frozen.hash.clone(), why));
+        }
+        if is_running {
+            return Ok(Next::Wait);
+        }
+    }
+    let mut external = left
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.reaches_provider());
+    Ok(Next::Apply(
+        external.nth(room).map_or(usize::MAX, |(place, _)| place),
+    ))
+}
+
+/// The resources whose operation has failed, and whether any operation is still running.
+fn outcomes<'a>(
+    registry: Registry<'_>,
+    changes: &[&'a PlannedChange],
+) -> Result<(Vec<&'a ResourceName>, bool), Error> {
+    let (mut failed, mut is_running) = (Vec::new(), false);
+    for change in changes {
+        let Some(row) = registry.reconciliation(&change.name)? else {
+            continue;
+        };
+        let has_failed = matches!(
+            row.operation.ended,
+            Some(StepStatus::Failed | StepStatus::Cancelled)
+        );
+        if has_failed || row.quarantine.is_some() || row.operation.purpose == StepPurpose::Undo {
+            failed.push(&change.name);
+        } else {
+            // A deletion is in effect once its job is disabled.
+            is_running |= row.step().is_some_and(|step| step != StepKind::Delete);
+        }
+    }
+    Ok((failed, is_running))
+}

@@ -1,0 +1,270 @@
+//! Evidence that jobs really run: a provider's run history, or this scheduler's own.
+//!
+//! Callers: `reporting` and `scanning` judge what workers report, and `health` shows the result.
+//! Invariant: only runs since the job's last change count, so a fix is not blamed for the failures before it.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::native;
+use super::reporting::cut;
+use punctual_api::call::Call;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::Compiled;
+use punctual_manifest::{Checker, note_below};
+use punctual_model::control::{ResourceKind, ResourceSpec};
+use punctual_model::execution::ExecutionState;
+use punctual_model::provider::{
+    ObservedJob, ProviderSettings, Reconciliation, RunProblem, StepKind, StepPurpose, StepStatus,
+};
+use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
+use punctual_state::reader::Reader;
+use punctual_validate::body;
+use punctual_validate::issues::Issues;
+use punctual_validate::problem::Error;
+use punctual_wire::JobRuns;
+use punctual_wire::health_state::{FAILING, NOT_RUNNING, PAUSED};
+
+/// A run at a provider may start this late. It covers the difference between the clocks too.
+const PROVIDER_GRACE: Millis = Millis::minutes(2);
+/// A run in this scheduler may wait this long for a worker.
+const NATIVE_GRACE: Millis = Millis::minutes(5);
+/// Providers prune their history, so a missing run is believed only this long after it was due, or for three scan periods.
+const LOOKBACK: Millis = Millis::hours(1);
+
+/// The run histories in a report, by job name.
+pub(super) type Histories = BTreeMap<String, JobRuns>;
+
+/// Reads a step or scan report. `runs` is taken out of each job first, because the released type of a job cannot hold it.
+pub(super) fn read_report<T: DeserializeOwned>(call: &Call) -> Result<(T, Histories), Error> {
+    let mut report: Value = serde_json::from_slice(&call.request.body).unwrap_or_default();
+    let (mut histories, mut issues, mut is_edited) = (Histories::new(), Issues::default(), false);
+    let mut take = |pointer: String, job: &mut Value| {
+        let Some(runs) = job.as_object_mut().and_then(|job| job.remove("runs")) else {
+            return;
+        };
+        is_edited = true;
+        let name = job.get("name").and_then(Value::as_str).unwrap_or_default();
+        match body::read::<Option<JobRuns>>(runs.to_string().as_bytes()) {
+            Ok(runs) => histories.extend(runs.map(|runs| (name.to_owned(), runs))),
+            Err(error) => note_below(&mut issues, &pointer, error),
+        }
+    };
+    if let Some(job) = report.get_mut("job") {
+        take("/job/runs".to_owned(), job);
+    }
+    let jobs = report.get_mut("jobs").and_then(Value::as_array_mut);
+    for (index, job) in jobs.into_iter().flatten().enumerate() {
+        take(format!("/jobs/{index}/runs"), job);
+    }
+    issues.finish()?;
+    let report = match is_edited {
+        true => body::read(report.to_string().as_bytes())?,
+        false => call.body()?,
+    };
+    Ok((report, histories))
+}
+
+/// One job at a provider, with its run history.
+pub(super) struct History<'a> {
+    pub(super) checker: &'a Checker,
+    pub(super) provider: &'a ProviderSettings,
+    pub(super) row: &'a Reconciliation,
+    pub(super) job: &'a ObservedJob,
+    pub(super) runs: &'a JobRuns,
+}
+
+impl History<'_> {
+    fn rule(&self) -> Option<Compiled> {
+        let zone = self.provider.time_zone.as_deref();
+        self.checker.job_rule(&self.job.spec, zone).ok()?
+    }
+
+    /// Whether the latest finished run has this result, and ended after `since`. pg_cron gives some failures no time.
+    fn ended(&self, succeeded: bool, since: Timestamp) -> bool {
+        self.runs.succeeded == Some(succeeded)
+            && self.runs.finished_at.is_none_or(|at| at.0 >= since)
+    }
+
+    /// What is wrong with the job's runs. A job that is being written is not judged.
+    pub(super) fn problem(&self) -> Option<RunProblem> {
+        let (row, runs, now) = (self.row, self.runs, self.checker.now.shown());
+        let is_settled = row.operation.ended == Some(StepStatus::Succeeded)
+            || row.step() == Some(StepKind::Soak);
+        if !is_settled || !self.job.enabled {
+            return None;
+        }
+        let verified_at = row.checkpoint.verified_at.shown();
+        let since = verified_at.max(self.job.changed_at.unwrap_or(verified_at));
+        if self.ended(false, since) {
+            return Some(RunProblem {
+                has_failed: true,
+                at: runs.finished_at.map_or(now, |at| at.0),
+                error: cut(runs.error.clone()),
+            });
+        }
+        let last_run = runs.started_at.or(runs.finished_at).map(|at| at.0);
+        let since = since.max(last_run.unwrap_or(since));
+        // The evidence may have been pruned, so a verdict stands until a later run is seen.
+        let known = row.checkpoint.observed.as_ref();
+        let known = known.and_then(|job| job.run_problem.clone());
+        let stands = |it: &RunProblem| match it.has_failed {
+            true => runs.succeeded.is_none(),
+            false => it.at > since && runs.running != Some(true),
+        };
+        known.filter(stands).or_else(|| self.missed_run(since))
+    }
+
+    fn missed_run(&self, since: Timestamp) -> Option<RunProblem> {
+        let now = self.checker.now.shown();
+        let lookback = LOOKBACK.max(Millis(self.provider.scan_every.0.saturating_mul(3)));
+        let due_at = self.rule()?.next(since.max(now.minus(lookback)))?.nominal;
+        let is_missed = due_at.plus(PROVIDER_GRACE) <= now && self.runs.running != Some(true);
+        is_missed.then(|| RunProblem {
+            at: due_at,
+            ..RunProblem::default()
+        })
+    }
+
+    /// Whether a run of a move's new job was due, and none has succeeded.
+    fn awaits_success(&self) -> bool {
+        let Some(since) = self.job.changed_at.or(self.row.operation.cut_at) else {
+            return false;
+        };
+        let first = self.rule().and_then(|rule| rule.next(since));
+        first.is_some_and(|first| first.nominal <= self.checker.now.shown())
+            && !self.ended(true, since)
+    }
+}
+
+/// Whether the move has enabled its new job, and has not deleted the old one yet.
+pub(super) fn is_soaking(row: &Reconciliation) -> bool {
+    row.operation.purpose == StepPurpose::Move
+        && matches!(row.step(), Some(StepKind::Soak | StepKind::DeleteSource))
+}
+
+/// How long a move must wait before it checks again, because runs of its new job were due and none has succeeded.
+///
+/// `history` is that of the job that the worker has just read.
+pub(super) fn soak_wait(
+    reader: &Reader<'_>,
+    row: &Reconciliation,
+    history: Option<&History<'_>>,
+    now: Timestamp,
+) -> Result<Option<Millis>, Error> {
+    let wait = Millis(now.since(row.operation.due_at).0 / 4);
+    let wait = wait.clamp(Millis::secs(1), Millis::secs(30));
+    Ok(holds_move(reader, row, history)?.then_some(wait))
+}
+
+fn holds_move(
+    reader: &Reader<'_>,
+    row: &Reconciliation,
+    history: Option<&History<'_>>,
+) -> Result<bool, Error> {
+    if !is_soaking(row) {
+        return Ok(false);
+    }
+    if row.site.address().is_some() {
+        let is_target = row.watched() == row.site.address();
+        return Ok(is_target && history.is_some_and(History::awaits_success));
+    }
+    let Some((_, status)) = native::schedule(reader, &row.name)? else {
+        return Ok(false);
+    };
+    // A dead letter at the end of the soak undoes the move, which a wait would prevent.
+    let is_undone = status.dead_lettered > 0 && row.step() == Some(StepKind::Soak);
+    let was_due = !status.open.is_empty() || status.expired + status.dead_lettered > 0;
+    Ok(status.succeeded == 0 && was_due && !is_undone)
+}
+
+/// Why a job that matches its manifest is not healthy.
+pub(super) struct Finding {
+    /// One of `health_state`.
+    pub(super) health: &'static str,
+    pub(super) problem: String,
+    pub(super) fix: String,
+}
+
+/// What the last observation said about the runs of a job at a provider.
+pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<Finding> {
+    let found = row.checkpoint.observed.as_ref()?.run_problem.as_ref()?;
+    let (provider, at) = (&row.site.desired.provider, found.at);
+    let error = found.error.as_ref().filter(|_| sees_payloads);
+    let words = error.map(|text| Vec::from_iter(text.split_whitespace()));
+    let error = words.map(|words| format!(" ({})", words.join(" ")));
+    let error = error.unwrap_or_default();
+    Some(match found.has_failed {
+        true => Finding {
+            health: FAILING,
+            problem: format!("the job has been failing at {provider} since {at} or earlier{error}"),
+            fix: format!("check the job's run history at {provider}"),
+        },
+        false => Finding {
+            health: NOT_RUNNING,
+            problem: format!("{provider} has no record of the run that was due at {at}"),
+            fix: "check that the external scheduler is running and records its runs, and that the provider's time_zone is right".to_owned(),
+        },
+    })
+}
+
+/// What this scheduler's history says about one of its own schedules.
+pub(super) fn in_this_scheduler(
+    reader: &Reader<'_>,
+    spec: &ResourceSpec,
+    now: Timestamp,
+) -> Result<Option<Finding>, Error> {
+    if spec.name.kind != ResourceKind::Schedule {
+        return Ok(None);
+    }
+    let Some((schedule, status)) = native::schedule(reader, &spec.name)? else {
+        return Ok(None);
+    };
+    let tenant = spec.name.tenant().unwrap_or_default();
+    let finding = |health, problem, verb: &str| {
+        let id = &schedule.id;
+        let fix = format!("run `punctual schedule {verb} {id} --tenant {tenant}`");
+        Ok(Some(Finding {
+            health,
+            problem,
+            fix,
+        }))
+    };
+    if let ScheduleState::Paused(pause) = &status.state {
+        return match pause.by == PAUSED_BY_ITSELF {
+            true => finding(
+                FAILING,
+                "the schedule paused itself after repeated failures".to_owned(),
+                "get",
+            ),
+            false => finding(PAUSED, format!("{} paused it", pause.by), "resume"),
+        };
+    }
+    if let Some(oldest) = status.open.first()
+        && let Some(found) = reader.execution(schedule.tenant, oldest)?
+        && found.state() == ExecutionState::Ready
+        && let run = found.execution()
+        && now.since(run.due_at.max(run.state_since)) >= NATIVE_GRACE
+    {
+        let problem = format!("no worker has taken the run due at {}", run.due_at.shown());
+        return finding(NOT_RUNNING, problem, "explain");
+    }
+    let mut finished = status.recent.iter().rev();
+    let last = finished.find(|run| run.state != ExecutionState::Cancelled);
+    let Some(last) = last.filter(|run| run.finished_at >= schedule.updated_at) else {
+        return Ok(None);
+    };
+    let at = last.finished_at.shown();
+    match last.state {
+        ExecutionState::DeadLettered => {
+            finding(FAILING, format!("the latest run failed at {at}"), "get")
+        }
+        ExecutionState::Expired => {
+            let problem = format!("the latest run expired at {at} without starting");
+            finding(NOT_RUNNING, problem, "explain")
+        }
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,228 @@
+//! Totals of resource health: for the whole control plane, for each collection, and for each plan.
+//!
+//! Callers: handlers, the overview and metrics. Invariant: every count comes from [`Onlooker::health`].
+//! All of it reads whole collections, so call it away from the async threads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use super::health::Onlooker;
+use punctual_api::Api;
+use punctual_api::access::Rights;
+use punctual_api::call::Call;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::control::{
+    ChangePlan, Evaluation, PlanStatus, ResourceSpec, RuleEffect, plan_id,
+};
+use punctual_model::provider::{DriftClass, StepPurpose};
+use punctual_state::desired::gate;
+use punctual_validate::problem::Error;
+use punctual_wire::{
+    self as wire, Extended, FullHealth, FullSummary, PlanHealth, Severity, SyncState, health_state,
+    limits,
+};
+
+/// A partly applied plan counts as unfinished after this long without progress. `apply` makes several steps a second.
+const STALLED: Millis = Millis::secs(10);
+
+/// Every value of a resource's `health`.
+pub(crate) fn health_states() -> impl Iterator<Item = &'static str> {
+    let sync = SyncState::ALL.iter().map(|state| state.as_str());
+    sync.chain(health_state::ALL)
+}
+
+fn count_denial(summary: &mut wire::ControlSummary, evaluation: &Evaluation) {
+    if let Some(finding) = evaluation
+        .findings
+        .first()
+        .filter(|_| gate::says(evaluation, RuleEffect::Deny))
+    {
+        *summary.denials.entry(finding.rule.clone()).or_default() += 1;
+    }
+}
+
+impl Onlooker<'_> {
+    fn age(&self, oldest: &mut u64, since: Timestamp) {
+        *oldest = self.now.since(since).0.max(*oldest);
+    }
+
+    fn count_resource(
+        &self,
+        all: &mut FullSummary,
+        spec: &ResourceSpec,
+        health: &FullHealth,
+    ) -> Result<(), Error> {
+        let summary = &mut all.base;
+        let own = all.added.collections.entry(spec.collection.clone());
+        let own = own.or_default();
+        for counts in [&mut summary.resources, &mut own.resources] {
+            *counts.entry(health.state().to_owned()).or_default() += 1;
+        }
+        let drift = health.base.drift.as_ref();
+        if let Some(drift) = drift.filter(|drift| drift.class != DriftClass::Ignore) {
+            self.age(&mut summary.drift_age_ms, drift.since.0.logged());
+            self.age(&mut own.drift_age_ms, drift.since.0.logged());
+        }
+        if health.base.sync != SyncState::InSync
+            && let Some(row) = self.reader.registry().reconciliation(&spec.name)?
+            && row.step().is_some()
+            && row.operation.due_at <= self.now
+        {
+            summary.backlog += 1;
+            self.age(&mut summary.backlog_age_ms, row.operation.due_at);
+            let sent_at = row.may_have_applied.map_or(self.now, |sent| sent.at);
+            self.age(&mut summary.unknown_age_ms, sent_at);
+            count_denial(summary, &row.operation.evaluation);
+        }
+        Ok(())
+    }
+
+    /// Whether a plan stopped half way, and no later plan has taken over its remaining changes.
+    fn is_unfinished(&self, plan: &ChangePlan) -> Result<bool, Error> {
+        if plan.applied == 0 || gate::closed(plan, self.now).is_some() {
+            return Ok(false);
+        }
+        let registry = self.reader.registry();
+        let rest = registry.part_from(plan, plan.applied)?;
+        if registry.moved(self.reader, &rest)?.is_some() {
+            return Ok(false);
+        }
+        let last = registry.part_from(plan, plan.applied - 1)?;
+        let last = last.first().map(|change| registry.resource(&change.name));
+        let last = last.transpose()?.flatten();
+        let progress_at = last.map_or(plan.author.at, |row| row.updated.at);
+        Ok(self.now.since(progress_at) >= STALLED)
+    }
+
+    fn count_plan(&self, all: &mut FullSummary, plan: &ChangePlan) -> Result<(), Error> {
+        // Planning again keeps the author's time, and renews the expiry.
+        let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
+        match gate::status(plan, self.now) {
+            PlanStatus::AwaitingApproval => {
+                all.base.awaiting_approval += 1;
+                self.age(&mut all.base.approval_age_ms, plan.author.at);
+            }
+            PlanStatus::Denied if self.now.since(planned_at) < Millis::hours(1) => {
+                count_denial(&mut all.base, &plan.evaluation);
+            }
+            _ => {}
+        }
+        if self.is_unfinished(plan)? {
+            let own = all.added.collections.entry(plan.frozen.collection.clone());
+            let id = plan_id(&plan.frozen.hash).to_owned();
+            own.or_default().unfinished_plans.push(id);
+        }
+        Ok(())
+    }
+}
+
+/// The health of the resources that one plan was the last to change.
+#[derive(Default)]
+struct Tally {
+    total: u64,
+    updating: u64,
+    /// By state.
+    unhealthy: BTreeMap<String, u64>,
+}
+
+impl Tally {
+    fn count(&mut self, health: &FullHealth) {
+        let operation = health.base.operation.as_ref();
+        let is_undone = operation.is_some_and(|it| it.purpose == StepPurpose::Undo);
+        self.total += 1;
+        match health.severity() {
+            _ if is_undone => *self.unhealthy.entry("undone".to_owned()).or_default() += 1,
+            Severity::Fine => {}
+            Severity::Updating => self.updating += 1,
+            _ => *self.unhealthy.entry(health.state().to_owned()).or_default() += 1,
+        }
+    }
+
+    /// The plan's `outcome` and `detail`.
+    fn verdict(&self) -> (&'static str, String) {
+        let (total, unhealthy) = (self.total, self.unhealthy.values().sum::<u64>());
+        let states = self.unhealthy.iter();
+        let states: Vec<_> = states.map(|(state, n)| format!("{n} {state}")).collect();
+        match (unhealthy, self.updating) {
+            (0, 0) => ("healthy", "all changes are applied".to_owned()),
+            (0, left) => (
+                "pending",
+                format!("the changes are saved; providers have yet to apply {left} of {total}"),
+            ),
+            _ => (
+                if unhealthy < total {
+                    "partial"
+                } else {
+                    "failed"
+                },
+                format!(
+                    "the changes are saved, but {unhealthy} of {total} resources are not healthy ({})",
+                    states.join(", ")
+                ),
+            ),
+        }
+    }
+}
+
+pub(crate) fn control_summary(api: &Api) -> Result<FullSummary, Error> {
+    let (now, copy) = (api.leader.now(), api.replica.rehearsal()?);
+    let reader = &copy.read();
+    let onlooker = Onlooker {
+        reader,
+        rights: &Rights::everything(),
+        now,
+    };
+    let (registry, mut all) = (reader.registry(), FullSummary::default());
+    let states = health_states().map(|state| (state.to_owned(), 0));
+    all.base.resources.extend(states);
+    for row in registry.providers()? {
+        all.base.providers.push(onlooker.provider(&row));
+    }
+    onlooker.walk(None, None, |spec, health| {
+        onlooker.count_resource(&mut all, spec, &health)?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    for plan in registry.plans()? {
+        onlooker.count_plan(&mut all, &plan)?;
+    }
+    Ok(all)
+}
+
+/// Adds the health of its resources to each plan that has succeeded.
+pub(crate) fn with_outcomes(
+    api: &Api,
+    call: &Call,
+    plans: Vec<wire::Plan>,
+) -> Result<Vec<Extended<wire::Plan, PlanHealth>>, Error> {
+    let has_succeeded = |plan: &wire::Plan| plan.status == PlanStatus::Succeeded;
+    let done = plans.iter().filter(|plan| has_succeeded(plan));
+    let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
+    let mut tallies = BTreeMap::<String, Tally>::new();
+    if !collections.is_empty() {
+        let copy = match call.rehearsal.clone() {
+            Some(copy) => copy,
+            None => api.replica.rehearsal()?.into(),
+        };
+        let onlooker = Onlooker {
+            reader: &copy.read(),
+            rights: &call.rights,
+            now: api.leader.now(),
+        };
+        for collection in collections {
+            onlooker.walk(Some(collection), None, |spec, health| {
+                tallies.entry(spec.plan.clone()).or_default().count(&health);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+    }
+    let extend = |mut plan: wire::Plan| {
+        let mut added = PlanHealth::default();
+        let tally = tallies.get(&plan.plan_hash);
+        if let Some(tally) = tally.filter(|_| has_succeeded(&plan)) {
+            let (outcome, detail) = tally.verdict();
+            (added.outcome, plan.detail) = (Some(outcome.to_owned()), detail);
+        }
+        Extended::new(plan, added)
+    };
+    Ok(plans.into_iter().map(extend).collect())
+}

@@ -1,0 +1,149 @@
+//! The calls that send a backup, and the log that leads to it.
+//!
+//! Purpose: the whole state at one entry, from any node, while work goes on. Callers: the table of calls.
+//! Invariants:
+//! 1. It holds every write that was acknowledged before the call.
+//! 2. What it keeps on the disk (files that the store would have deleted) goes with the call, and the call ends: by its last
+//!    byte, by its caller's end, or because it is read too slowly.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc::{Sender, channel};
+
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::call::Call;
+use punctual_api::reply::{Pieces, Reply};
+use punctual_api::routes::{Route, handler};
+use punctual_base::fault::Fault;
+use punctual_base::rt::blocking;
+use punctual_base::time::Millis;
+use punctual_base::{limits, record};
+use punctual_state::backup::archive::Packing;
+use punctual_state::backup::manifest::Manifest;
+use punctual_state::replica::token_of;
+use punctual_state::resident::Resident;
+use punctual_validate::problem::{Code, Error};
+
+/// Pieces that are read ahead of the connection.
+const AHEAD: usize = 2;
+/// How fast one is read at least, on average after its first minute.
+const BYTES_A_SECOND: u64 = 1 << 20;
+const LEAST_TIME: Duration = Duration::from_secs(60);
+/// When to ask again while others are on their way.
+const PAUSE: Millis = Millis::secs(30);
+const TAR: &str = "application/x-tar";
+const BYTES: &str = "application/octet-stream";
+const LOG_PAGE: u64 = 1 << 20;
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/cluster/backup", "getBackup", handler!(get))
+            .says(
+                "cluster",
+                "A tar archive of the whole state at one log entry, including payloads. Its last file, `manifest`, lists the \
+                 others; a backup without it is incomplete. `punctual backup` verifies and restores it.",
+            )
+            .reads()
+            .needs(Right::Administer)
+            .gives_bare(200, "The backup.", TAR)
+            .refuses(&[Code::TooManyRequests]),
+        Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
+            .says("cluster", "This node's log entries in their internal format, including payloads, about 1 MiB per request. Used \
+             by `punctual store verify --peer`.")
+            .reads()
+            .param("from_index", "integer", "Index of the first entry to return. If that entry was purged, the oldest remaining entry is first.")
+            .needs(Right::Administer)
+            .gives_bare(200, "The entries.", BYTES),
+    ]
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let place = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
+        let detail = "this node is already sending the maximum number of backups; use another node or retry later";
+        Error::new(Code::TooManyRequests, detail).after(PAUSE)
+    })?;
+    if call.request.method == "HEAD" {
+        return Ok(Reply::raw(200, TAR, Bytes::new()));
+    }
+    let packing = api.long_read(|api| Ok(pack(api)?)).await?;
+    let (index, total) = (packing.manifest().index, packing.total());
+    let (sender, source) = channel(AHEAD);
+    let seconds = total / BYTES_A_SECOND;
+    let deadline = LEAST_TIME.saturating_add(Duration::from_secs(seconds));
+    let sending = Arc::clone(&api);
+    let task = async move {
+        tracing::info!(index, bytes = total, "sending a backup");
+        if tokio::time::timeout(deadline, send(&sending, packing, sender))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                index,
+                "a backup was aborted because the client read it too slowly"
+            );
+        }
+        drop(place);
+    };
+    let _ends_by_itself = api.runtime.spawn("backup", Box::pin(task));
+    Ok(Reply::pieces(TAR, Pieces::new(Some(total), source)).at_index(index))
+}
+
+async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let from = call
+        .number("from_index", &limits::LIMIT_VALUE)?
+        .unwrap_or(0);
+    let entries = api
+        .long_read(move |api| Ok(api.consensus.entries(from, LOG_PAGE)?))
+        .await?;
+    let mut bytes = Vec::new();
+    record::encode(&entries, &mut bytes).map_err(|error| Fault::invariant(error.to_string()))?;
+    Ok(Reply::raw(200, BYTES, Bytes::from(bytes)))
+}
+
+fn pack(api: &Api) -> Result<Packing, Fault> {
+    let checkpoint = api.replica.store().checkpoint()?;
+    let state = Resident::load(checkpoint.view()?.as_ref())?;
+    let about = Manifest {
+        cluster: api.config.cluster.clone(),
+        cluster_id: state.cluster.id,
+        index: token_of(&state),
+        log_time: state.applied.now.shown(),
+        taken_at: api.runtime.clock().wall(),
+        version: api.config.version.to_owned(),
+        level: state.cluster.level(),
+        zones: api.compiler.zones(&state.almanac).release().to_owned(),
+        files: Vec::new(),
+    };
+    Ok(Packing::new(checkpoint, about))
+}
+
+/// Reads and sends piece by piece, until the end or until nobody takes them any more.
+async fn send(api: &Api, mut packing: Packing, sender: Sender<io::Result<Bytes>>) {
+    loop {
+        let read = blocking(api.runtime.as_ref(), move || {
+            let piece = packing.piece();
+            (packing, piece)
+        });
+        let Some((rest, piece)) = read.await else {
+            return;
+        };
+        packing = rest;
+        let piece = match piece {
+            Ok(Some(piece)) => Ok(Bytes::from(piece)),
+            Ok(None) => return,
+            Err(fault) => {
+                tracing::error!(%fault, "a backup was aborted; take it from another node, and check this node's disk");
+                Err(io::Error::other("the node cannot read its state"))
+            }
+        };
+        let is_last = piece.is_err();
+        if sender.send(piece).await.is_err() || is_last {
+            return;
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Calls about brakes. Each lies under the path of what it watches, so it needs no name and no rights of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::kinds::kind_name;
+use super::tenants::key_name;
+use super::written_reply;
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::http_jobs::notification_warnings;
+use punctual_api::reads::{queue_no, tenant_no};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_api::{Api, actions};
+use punctual_base::ids::Revision;
+use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::command::admin::{AdminCommand, PutBrake};
+use punctual_validate::convert::brake::{brake_out, spec};
+use punctual_validate::issues::Issues;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+const OF_QUEUE: &str = "/v1/queues/{queue}/brake";
+const OF_KIND: &str = "/v1/kinds/{kind}/brake";
+const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/brake";
+
+pub(super) fn routes() -> Vec<Route> {
+    let puts = |pattern, id| {
+        Route::new("PUT", pattern, id, handler!(put))
+            .says("brakes", "Sets the circuit breaker; mode `off` removes it.")
+            .writes()
+            .takes::<wire::Brake>()
+            .gives::<wire::Brake>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+    };
+    let gets = |pattern, id| {
+        Route::new("GET", pattern, id, handler!(get))
+            .says(
+                "brakes",
+                "Reads the circuit breaker. If none is set, the mode is `off`.",
+            )
+            .reads()
+            .gives::<wire::Brake>(200, "The brake.")
+    };
+    vec![
+        Route::new("GET", "/v1/brakes", "listBrakes", handler!(list))
+            .says("brakes", "Lists the circuit breakers that are not off.")
+            .reads()
+            .lists()
+            .gives_page::<wire::Brake>("A page.")
+            .refuses(&[Code::InvalidCursor]),
+        puts(OF_QUEUE, "putQueueBrake").refuses(&[Code::QueueNotFound, Code::QuotaReached]),
+        gets(OF_QUEUE, "getQueueBrake")
+            .narrows()
+            .refuses(&[Code::QueueNotFound]),
+        puts(OF_KIND, "putKindBrake").refuses(&[Code::QuotaReached]),
+        gets(OF_KIND, "getKindBrake"),
+        puts(OF_KEY, "putKeyBrake").refuses(&[Code::TenantNotFound, Code::QuotaReached]),
+        gets(OF_KEY, "getKeyBrake").refuses(&[Code::TenantNotFound]),
+    ]
+}
+
+/// What the path names.
+fn scope_of(call: &Call) -> Result<BrakeScope, Error> {
+    if call.path.contains_key("kind") {
+        return kind_name(call).map(BrakeScope::Kind);
+    }
+    if call.path.contains_key("queue") {
+        return call.queue().map(BrakeScope::Queue);
+    }
+    let (tenant, key) = (call.tenant()?, key_name(call)?);
+    Ok(BrakeScope::Key { tenant, key })
+}
+
+fn shown(api: &Api, call: &Call, scope: &BrakeScope) -> (wire::Brake, Revision) {
+    shown_of(call, scope, api.state(call).brakes.get(scope))
+}
+
+fn shown_of(call: &Call, scope: &BrakeScope, row: Option<&Brake>) -> (wire::Brake, Revision) {
+    let rights = &call.rights;
+    // The webhook of a queue's brake is not for the tenants that use the queue.
+    let is_own = match scope {
+        BrakeScope::Key { .. } => rights.reaches_all_queues(),
+        _ => rights.is_whole(),
+    };
+    let shown = brake_out(scope, row, !(is_own && rights.sees_payloads()));
+    (shown, row.map(|row| row.revision).unwrap_or_default())
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Brake = call.body()?;
+    let scope = scope_of(&call)?;
+    let mut issues = Issues::default();
+    let spec = spec(&mut issues, &scope, body);
+    issues.finish()?;
+    let command = AdminCommand::PutBrake(Box::new(PutBrake {
+        scope: scope.clone(),
+        spec: spec.clone(),
+    }));
+    let purpose = api.purpose(&call, None)?;
+    let done = actions::admin::administer(&api, &call, format!("brake {scope}"), &purpose, command)
+        .await?;
+    let owner = match &scope {
+        BrakeScope::Key { tenant, .. } => tenant.as_str(),
+        _ => "default",
+    };
+    let notify = spec.as_ref().and_then(|spec| spec.notify.as_ref());
+    let warnings = notification_warnings(&api, owner, notify);
+    let Some((spec, revision)) = super::first_written(&done, spec) else {
+        return Ok(written_reply(&done, &shown(&api, &call, &scope))?.warning_of(&warnings));
+    };
+    let slowed = api
+        .state(&call)
+        .brakes
+        .get(&scope)
+        .and_then(|row| row.slowed);
+    let first = spec.map(|spec| Brake {
+        scope: scope.clone(),
+        spec,
+        revision,
+        failures: 0,
+        slowed,
+        told: BTreeMap::new(),
+    });
+    written_reply(&done, &shown_of(&call, &scope, first.as_ref()))
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let scope = scope_of(&call)?;
+    match &scope {
+        BrakeScope::Queue(queue) => _ = queue_no(&api.state(&call), queue)?,
+        BrakeScope::Key { tenant, .. } => _ = tenant_no(&api.state(&call), tenant)?,
+        BrakeScope::Kind(_) => {}
+    }
+    Reply::json(200, &shown(&api, &call, &scope).0)
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let resident = api.replica.resident();
+    let is_basic = !call.rights.sees_payloads();
+    let by_name: BTreeMap<_, _> = resident
+        .brakes
+        .values()
+        .map(|row| (row.scope.to_string(), row))
+        .collect();
+    page_of(
+        &query,
+        by_name
+            .into_iter()
+            .map(|(name, row)| (name, brake_out(&row.scope, Some(row), is_basic))),
+    )
+}

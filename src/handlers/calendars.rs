@@ -1,0 +1,211 @@
+//! Calls about named calendars.
+
+use std::sync::Arc;
+
+use super::{deleted_reply, moves, precondition, written_reply};
+use punctual_api::Api;
+use punctual_api::actions::Done;
+use punctual_api::call::{Call, no_name};
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::{CalendarId, Revision, TenantNo};
+use punctual_base::rule::CalendarSpec;
+use punctual_model::almanac::CalendarVersion;
+use punctual_model::command::Expect;
+use punctual_model::command::outcome::Refusal;
+use punctual_model::command::schedules::PutCalendar;
+use punctual_state::reader::Reader;
+use punctual_validate::convert::calendar::{spec, spec_out};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+const ALL: &str = "/v1/tenants/{tenant}/calendars";
+const ITEM: &str = "/v1/tenants/{tenant}/calendars/{calendar}";
+const GENERATIONS: &str = "/v1/tenants/{tenant}/calendars/{calendar}/generations";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("PUT", ITEM, "putCalendar", handler!(put))
+            .says("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
+                that would change.")
+            .writes().conditional().param("cursor", "string", moves::CURSOR)
+            .takes::<wire::Calendar>()
+            .gives::<wire::Calendar>(201, "Created.")
+            .gives::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
+        Route::new("GET", ITEM, "getCalendar", handler!(get))
+            .says("calendars", "Reads a calendar.").reads()
+            .gives::<wire::Calendar>(200, "The calendar.")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound]),
+        Route::new("GET", ALL, "listCalendars", handler!(list))
+            .says("calendars", "Lists calendars by name.").reads().lists()
+            .gives_page::<wire::Calendar>("A page.")
+            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations))
+            .says("calendars", "Lists a calendar's last ten definitions, newest first.").reads().lists()
+            .gives_page::<wire::Calendar>("A page.")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
+        Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete))
+            .says("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
+            .gives_bare(204, "Deleted.", "")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
+    ]
+}
+
+fn name(call: &Call) -> Result<CalendarId, Error> {
+    CalendarId::new(call.part("calendar"))
+        .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
+}
+
+/// A definition with what has to be read for it; written out after the memory is let go.
+struct Found {
+    id: CalendarId,
+    version: CalendarVersion,
+    status: wire::CalendarStatus,
+}
+
+impl Found {
+    /// The definitions of a calendar, newest first.
+    fn all(reader: &Reader<'_>, tenant: TenantNo, id: &CalendarId) -> Result<Vec<Self>, Error> {
+        let (schedules, cluster) = (reader.calendar_use(tenant, id.as_str())?, &reader.cluster);
+        let one = |version: &CalendarVersion| {
+            let is_pending =
+                cluster.replanned < version.revision && version.revision <= cluster.replan_to;
+            let status = wire::CalendarStatus {
+                updated_at: version.since.into(),
+                schedules,
+                replanning: is_pending && schedules > 0,
+                moves: None,
+            };
+            Self {
+                id: id.clone(),
+                version: version.clone(),
+                status,
+            }
+        };
+        match reader.almanac.versions(tenant, id.as_str()) {
+            [] => Err(Refusal::CalendarNotFound.into()),
+            versions => Ok(versions.iter().map(one).collect()),
+        }
+    }
+
+    fn named(api: &Api, call: &Call) -> Result<Vec<Self>, Error> {
+        let reader = api.state(call);
+        Self::all(&reader, tenant_no(&reader, &call.tenant()?)?, &name(call)?)
+    }
+
+    fn shown(self, call: &Call) -> wire::Calendar {
+        wire::Calendar {
+            calendar: Some(self.id.to_string()),
+            generation: Some(self.version.generation),
+            revision: call.told(self.version.revision),
+            status: Some(self.status),
+            ..spec_out(&self.version.spec)
+        }
+    }
+}
+
+fn latest(
+    api: &Api,
+    call: &Call,
+    moves: Option<wire::Moves>,
+) -> Result<(wire::Calendar, Revision), Error> {
+    let mut found = Found::named(api, call)?
+        .into_iter()
+        .next()
+        .ok_or(Refusal::CalendarNotFound)?;
+    found.status.moves = moves;
+    let revision = found.version.revision;
+    Ok((found.shown(call), revision))
+}
+
+/// For a repeat: the version that it wrote, or its definition alone when that is not kept any more.
+fn as_written(
+    api: &Api,
+    call: &Call,
+    (spec, revision): &(CalendarSpec, Revision),
+) -> Result<(wire::Calendar, Revision), Error> {
+    let mut versions = Found::named(api, call).into_iter().flatten();
+    let shown = match versions.find(|found| found.version.revision == *revision) {
+        Some(found) => found.shown(call),
+        None => wire::Calendar {
+            calendar: Some(name(call)?.to_string()),
+            revision: call.told(*revision),
+            ..spec_out(spec)
+        },
+    };
+    Ok((shown, *revision))
+}
+
+async fn write(
+    api: &Arc<Api>,
+    call: &Call,
+    spec: Option<CalendarSpec>,
+    expect: Expect,
+) -> Result<Done, Error> {
+    let command = PutCalendar {
+        tenant: call.tenant()?,
+        id: name(call)?,
+        spec: spec.map(Arc::new),
+        expect,
+    };
+    let purpose = api.purpose(call, None)?;
+    let done = api.carry_or_refuse(call, &purpose, command.into()).await;
+    done.map_err(|error| precondition(call, error))
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (body, query): (wire::Calendar, _) = (call.body()?, moves::query(&call)?);
+    let (id, expect) = (name(&call)?, call.expect(body.revision.as_deref())?);
+    let spec = api.long_read(move |_| spec(body, &id)).await?;
+    let done = write(&api, &call, Some(spec.clone()), expect).await?;
+    if let Some(first) = super::first_written(&done, spec) {
+        return written_reply(&done, &as_written(&api, &call, &first)?);
+    }
+    let moves = moves::of_dry_run(&api, &call, query, Some(call.tenant()?)).await?;
+    written_reply(&done, &latest(&api, &call, moves)?)
+}
+
+async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Ok(deleted_reply(
+        &write(&api, &call, None, call.expect(None)?).await?,
+    ))
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (shown, revision) = latest(&api, &call, None)?;
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let reader = api.state(&call);
+    let mut all = Vec::new();
+    for row in reader
+        .almanac
+        .of_tenant(tenant_no(&reader, &call.tenant()?)?)
+    {
+        all.extend(Found::all(&reader, row.tenant, &row.id)?.into_iter().next());
+    }
+    drop(reader);
+    page_of(
+        &query,
+        all.into_iter()
+            .map(|found| (found.id.to_string(), found.shown(&call))),
+    )
+}
+
+async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let newest_first = |found: Found| {
+        (
+            (u64::MAX - found.version.generation).to_string(),
+            found.shown(&call),
+        )
+    };
+    page_of(
+        &ListQuery::of(&call)?,
+        Found::named(&api, &call)?.into_iter().map(newest_first),
+    )
+}

@@ -1,0 +1,303 @@
+//! Endpoints for channels: define, read, list, delete and test them.
+
+use std::sync::Arc;
+
+use super::{deleted_reply, precondition, written_reply};
+use punctual_api::Api;
+use punctual_api::access::{Rights, may_define};
+use punctual_api::actions::{self, Done, unexpected};
+use punctual_api::call::{Call, no_name};
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::http_jobs::{channel_warnings, lacks_channel_senders};
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::http_job;
+use punctual_base::ids::{ChannelId, ExecutionId, Revision, TenantNo};
+use punctual_base::time::Millis;
+use punctual_base::time::duration::rough;
+use punctual_model::channel::{Channel, KIND, LABEL, PutChannel};
+use punctual_model::command::Expect;
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_model::execution::ExecutionState;
+use punctual_validate::convert::channel;
+use punctual_validate::issues::At;
+use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_wire::{self as wire, Concern, ConcernObject, Json, Span};
+
+const ALL: &str = "/v1/tenants/{tenant}/channels";
+const ITEM: &str = "/v1/tenants/{tenant}/channels/{channel}";
+const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
+
+/// How long a test message waits for a node to take it.
+const TEST_START: Millis = Millis::secs(10);
+/// How long a test waits in all. A delivery times out sooner than the rest of this.
+const TEST_WAIT: Millis = Millis::secs(28);
+const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the tenant nor the queue named default is paused";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("PUT", ITEM, "putChannel", handler!(put))
+            .says(
+                "channels",
+                "Creates or replaces a channel for notifications.",
+            )
+            .writes()
+            .conditional()
+            .takes::<wire::Channel>()
+            .gives::<wire::Channel>(201, "Created.")
+            .gives::<wire::Channel>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::RevisionMismatch,
+                Code::QuotaReached,
+            ]),
+        Route::new("GET", ITEM, "getChannel", handler!(get))
+            .says("channels", "Reads a channel with its delivery status.")
+            .reads()
+            .gives::<wire::Channel>(200, "The channel.")
+            .refuses(&[Code::TenantNotFound, Code::ChannelNotFound]),
+        Route::new("GET", ALL, "listChannels", handler!(list))
+            .says("channels", "Lists channels by name.")
+            .reads()
+            .lists()
+            .gives_page::<wire::Channel>("A page.")
+            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new("DELETE", ITEM, "deleteChannel", handler!(delete))
+            .says(
+                "channels",
+                "Deletes a channel. Jobs that still name it notify only their other channels.",
+            )
+            .writes()
+            .conditional()
+            .gives_bare(204, "Deleted.", "")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::ChannelNotFound,
+                Code::RevisionMismatch,
+            ]),
+        Route::new("POST", TEST, "testChannel", handler!(test))
+            .says(
+                "channels",
+                "Sends a test message and waits for the result. A dry run sends nothing.",
+            )
+            .writes()
+            .waits()
+            .gives::<wire::ChannelTest>(200, "Whether the message was delivered.")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::ChannelNotFound,
+                Code::QueueNotAllowed,
+                Code::QuotaExceeded,
+            ]),
+    ]
+}
+
+fn name(call: &Call) -> Result<ChannelId, Error> {
+    ChannelId::new(call.part("channel")).map_err(|e| no_name("channel", Code::InvalidParameter, &e))
+}
+
+fn not_found() -> Error {
+    Error::new(Code::ChannelNotFound, "the channel does not exist")
+}
+
+fn shown(call: &Call, row: &Channel) -> wire::Channel {
+    let mut status = wire::ChannelStatus::default();
+    status.delivered_at = row.delivered_at.map(Into::into);
+    status.failing_since = row.failure.as_ref().map(|failure| failure.since.into());
+    status.error = row.failure.as_ref().map(|failure| failure.error.clone());
+    let mut shown = channel::shown(&row.definition, call.rights.sees_payloads());
+    shown.channel = Some(row.id.to_string());
+    shown.revision = call.told(row.revision);
+    shown.status = Some(status);
+    shown
+}
+
+fn find(api: &Api, call: &Call) -> Result<Channel, Error> {
+    let reader = api.state(call);
+    let key = (tenant_no(&reader, &call.tenant()?)?, name(call)?);
+    reader.channels.get(&key).cloned().ok_or_else(not_found)
+}
+
+fn with_warnings(api: &Api, call: &Call, row: &Channel) -> (wire::Channel, Revision) {
+    let mut out = shown(call, row);
+    let whole = channel::shown(&row.definition, true);
+    out.status.get_or_insert_default().warnings =
+        channel_warnings(api, call.part("tenant"), &whole);
+    (out, row.revision)
+}
+
+async fn write(
+    api: &Arc<Api>,
+    call: &Call,
+    definition: Option<String>,
+    expect: Expect,
+) -> Result<Done, Error> {
+    let command = PutChannel {
+        tenant: call.tenant()?,
+        id: name(call)?,
+        definition,
+        expect,
+    };
+    let purpose = api.purpose(call, None)?;
+    let done = api.carry_or_refuse(call, &purpose, command.into()).await;
+    done.map_err(|error| precondition(call, error))
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    may_define(&call.rights)?;
+    let (body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
+    let expect = call.expect(body.revision.as_deref())?;
+    let definition = channel::definition(body, &id)?;
+    let done = write(&api, &call, Some(definition.clone()), expect).await?;
+    let Outcome::Written { revision, .. } = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    // The response shows this write, even if another one has followed it.
+    let current = find(&api, &call)
+        .ok()
+        .filter(|row| row.revision == revision);
+    let row = current.unwrap_or_else(|| Channel {
+        tenant: TenantNo::default(),
+        id,
+        definition,
+        revision,
+        sources: std::collections::BTreeMap::new(),
+        delivered_at: None,
+        failure: None,
+    });
+    written_reply(&done, &with_warnings(&api, &call, &row))
+}
+
+async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let done = write(&api, &call, None, call.expect(None)?).await?;
+    match done.outcome {
+        Outcome::Written {
+            written: Written::Deleted,
+            ..
+        } => Ok(deleted_reply(&done)),
+        _ => Err(not_found()),
+    }
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (shown, revision) = with_warnings(&api, &call, &find(&api, &call)?);
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let reader = api.state(&call);
+    let tenant = tenant_no(&reader, &call.tenant()?)?;
+    let own = reader.channels.values().filter(|row| row.tenant == tenant);
+    page_of(&query, own.map(|row| (row.id.as_str(), shown(&call, row))))
+}
+
+/// A job like those that deliver notifications, so that the test covers the same path.
+fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecution, Error> {
+    let at = wire::Instant::from(api.leader.now());
+    let event = serde_json::json!({"event": "test", "tenant": call.part("tenant"), "at": at});
+    let payload = serde_json::json!({"channel": id.as_str(), "source": "test", "event": event});
+    let (label, value) = http_job::LABEL;
+    Ok(wire::SubmitExecution {
+        kind: Some(KIND.to_owned()),
+        payload: Json::from_value(&payload).map_err(|error| unwritable(&error))?,
+        priority: Some(9),
+        labels: Some([(LABEL.to_owned(), id.to_string())].into()),
+        requires: Some([(label.to_owned(), value.to_owned())].into()),
+        retry: Some(wire::RetryPolicy {
+            max_attempts: Some(1),
+            ..wire::RetryPolicy::default()
+        }),
+        timeouts: Some(wire::Timeouts {
+            start: Some(Span(TEST_START)),
+            ..wire::Timeouts::default()
+        }),
+        ..wire::SubmitExecution::default()
+    })
+}
+
+async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (row, tenant) = (find(&api, &call)?, call.tenant()?);
+    let job = test_job(&api, &call, &row.id)?;
+    let command =
+        actions::executions::submission(&api, &call, &At::Root, job, (&tenant, api.leader.now()))?;
+    let purpose = api.purpose(&call, None)?;
+    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let Outcome::Submitted { execution, .. } = &done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    let mut result = wire::ChannelTest::default();
+    result.execution_id = call.told_id(execution).unwrap_or_default();
+    result.error = match call.rehearsal {
+        Some(_) => Some("a dry run sends nothing".to_owned()),
+        None => wait_for_test(&api, &row, execution).await?,
+    };
+    result.delivered = result.error.is_none();
+    Ok(Reply::json(200, &result)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}
+
+/// Why the test message was not delivered; `None` if it was.
+async fn wait_for_test(
+    api: &Api,
+    row: &Channel,
+    id: &ExecutionId,
+) -> Result<Option<String>, Error> {
+    if lacks_channel_senders(api) {
+        return Ok(Some(NOT_STARTED.to_owned()));
+    }
+    api.leader
+        .wait_final(row.tenant, id.clone(), TEST_WAIT)
+        .await?;
+    let found = api.replica.read().execution(row.tenant, id)?;
+    let Some(execution) = found.as_ref().map(|found| found.execution()) else {
+        return Ok(Some("the result of the test is unknown, because its execution was deleted; run the test again".to_owned()));
+    };
+    let error = execution.attempts.last().and_then(|attempt| {
+        let error: wire::WorkerError = serde_json::from_slice(&attempt.error).ok()?;
+        error.message
+    });
+    Ok(match execution.state {
+        ExecutionState::Succeeded => None,
+        ExecutionState::Expired => Some(NOT_STARTED.to_owned()),
+        state => error.or_else(|| Some(format!("the test message is {}", state.as_str()))),
+    })
+}
+
+/// The channels that cannot deliver, for the overview. `ConcernObject` is released, so they count as problems of the cluster.
+pub(super) fn concerns(api: &Api, rights: &Rights) -> Vec<Concern> {
+    let (now, state) = (api.leader.now(), api.replica.resident());
+    let mut all = Vec::new();
+    let mut add = |tenant: &str, id: &ChannelId, problem: String| {
+        if rights.reaches_tenant(tenant) {
+            all.push(Concern {
+                object: ConcernObject::Cluster,
+                tenant: Some(tenant.to_owned()),
+                id: id.to_string(),
+                condition: "channel".to_owned(),
+                count: 0,
+                detail: format!("Channel {tenant}/{id} {problem}"),
+            });
+        }
+    };
+    for row in state.channels.values() {
+        if let Some((failure, tenant)) = row.failure.as_ref().zip(state.tenants.get(&row.tenant)) {
+            let (since, error) = (rough(now.since(failure.since)), &failure.error);
+            add(
+                tenant.id.as_str(),
+                &row.id,
+                format!("has been failing for {since}: {error}"),
+            );
+        }
+    }
+    for tenant in state.tenants.values() {
+        let named = tenant.notify.iter().flat_map(|notify| &notify.channels);
+        for id in named.filter(|id| state.channel(&tenant.id, id).is_none()) {
+            let problem = "does not exist, but the tenant's notification settings name it";
+            add(tenant.id.as_str(), id, problem.to_owned());
+        }
+    }
+    all
+}

@@ -1,0 +1,434 @@
+//! Calls about the cluster and its members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::pauses::carry_pause;
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::call::Call;
+use punctual_api::members::change_members;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_base::time::Millis;
+use punctual_base::{record, width};
+use punctual_leader::clock::has_begun;
+use punctual_model::command::admin::PauseScope;
+use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
+use punctual_validate::convert::paused;
+use punctual_validate::defaults;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// How long a joining node may take to get the log.
+const CATCH_UP: Duration = Duration::from_secs(60);
+/// Age up to which it is shown what a node said of itself.
+const CLOCK_SHOWN: Millis = Millis::secs(10);
+/// How long the leader may take to follow a clock that was accepted.
+const CLOCK_FOLLOWED: Duration = Duration::from_secs(10);
+/// How often what is waited for is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let mut rows = members_and_log();
+    rows.extend(pauses());
+    rows
+}
+
+fn act(pattern: &'static str, id: &'static str, handler: Handler, summary: &'static str) -> Route {
+    Route::new("POST", pattern, id, handler)
+        .says("cluster", summary)
+        .asks_leader()
+}
+
+fn members_and_log() -> Vec<Route> {
+    const MEMBERSHIP: &[Code] = &[Code::MembershipInProgress, Code::MembershipRefused];
+    vec![
+        Route::new("GET", "/v1/cluster", "getCluster", handler!(get))
+            .says(
+                "cluster",
+                "Shows the cluster's status as the responding node sees it.",
+            )
+            .reads()
+            .at_any_time()
+            .gives::<wire::Cluster>(200, "The cluster."),
+        act(
+            "/v1/cluster/members",
+            "addMember",
+            handler!(add_member),
+            "Adds an empty node to the cluster, and responds when it has become a voter.",
+        )
+        .waits()
+        .takes::<wire::AddMember>()
+        .gives::<wire::Member>(200, "The member.")
+        .refuses(&[
+            Code::MembershipInProgress,
+            Code::MembershipRefused,
+            Code::MemberBehind,
+        ]),
+        act(
+            "/v1/cluster/members/{node}:remove",
+            "removeMember",
+            handler!(remove_member),
+            "Removes a node, dead or alive; its id is never used again.",
+        )
+        .gives_bare(204, "Removed.", "")
+        .refuses(MEMBERSHIP),
+        act(
+            "/v1/cluster:transfer-leadership",
+            "transferLeadership",
+            handler!(transfer),
+            "Hands leadership to another voter.",
+        )
+        .needs(Right::Operate)
+        .may_take::<wire::TransferLeadership>()
+        .gives::<wire::Transferred>(200, "Whether another node is now the leader."),
+        act(
+            "/v1/cluster:accept-clock",
+            "acceptClock",
+            handler!(accept_clock),
+            "Accepts the leader's current wall clock, and responds once the cluster uses that time.",
+        )
+        .gives::<wire::LeaderClock>(200, "The clock."),
+        Route::new(
+            "POST",
+            "/v1/cluster:snapshot",
+            "takeSnapshot",
+            handler!(snapshot),
+        )
+        .says(
+            "cluster",
+            "Takes a snapshot on the responding node and purges its log.",
+        )
+        .gives_bare(204, "Taken.", ""),
+    ]
+}
+
+fn pauses() -> Vec<Route> {
+    vec![
+        act(
+            "/v1/cluster:pause",
+            "pauseCluster",
+            handler!(pause),
+            "Pauses the cluster: no schedule fires and no lease is granted until it is resumed.",
+        )
+        .needs(Right::Operate)
+        .writes()
+        .may_take::<wire::Pause>()
+        .refuses(&[Code::QuotaReached])
+        .gives::<wire::Cluster>(200, "The cluster."),
+        act(
+            "/v1/cluster:resume",
+            "resumeCluster",
+            handler!(resume),
+            "Resumes firing schedules and granting leases.",
+        )
+        .needs(Right::Operate)
+        .writes()
+        .may_take::<wire::Pause>()
+        .refuses(&[Code::QuotaReached])
+        .gives::<wire::Cluster>(200, "The cluster."),
+    ]
+}
+
+pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> {
+    let clock = api.runtime.clock();
+    let (wall, now) = (clock.wall(), clock.monotonic());
+    let clocks = api.consensus.peer_clocks();
+    let said = |id: u64| {
+        let said = clocks.iter().find(|c| c.node == id)?;
+        (said.age(now) <= CLOCK_SHOWN).then_some(said)
+    };
+    let reads = |id: u64| match id == status.id {
+        true => Some(record::level()),
+        false => said(id).map(|said| said.reads),
+    };
+    let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
+        node: id,
+        name: punctual_raft::name_of(id),
+        peer: address.peer.clone(),
+        api: address.api.clone(),
+        voter,
+        leader: status.leader == Some(id),
+        replicated_index: status.replicated.get(&id).copied().flatten(),
+        clock_ahead_ms: said(id).map(|said| said.ahead_ms(wall, now)),
+        feature_level: reads(id),
+    };
+    let voters = status
+        .members
+        .voters
+        .iter()
+        .map(|(id, a)| one(*id, a, true));
+    let learners = status
+        .members
+        .learners
+        .iter()
+        .map(|(id, a)| one(*id, a, false));
+    voters.chain(learners).collect()
+}
+
+pub(super) fn clock(api: &Api) -> wire::LeaderClock {
+    let state = api.leader.clock();
+    let cluster = &api.replica.resident().cluster;
+    let corrections = &cluster.corrections;
+    wire::LeaderClock {
+        confirmed: state.accepted,
+        ahead_ms: state.ahead_ms,
+        corrected_at: corrections
+            .latest()
+            .map(|at| wire::Instant(corrections.shown(at))),
+        corrected_ms: -corrections.offset(),
+        replanning: cluster.retiming,
+    }
+}
+
+fn shown(api: &Api, call: &Call) -> wire::Cluster {
+    let status = api.consensus.status();
+    let leads = status.is_leader();
+    // The leader reads the memory itself: first what it says, then what is read here.
+    let figures = match leads {
+        true => api.leader.figures(),
+        false => Vec::new(),
+    };
+    let clock = (leads && api.leader.in_office()).then(|| clock(api));
+    let resident = api.state(call);
+    let sum = |of: fn(&punctual_model::tenant::TenantUsage) -> u64| {
+        resident.usage.values().map(of).fold(0, u64::saturating_add)
+    };
+    let count = width::to_u64;
+    wire::Cluster {
+        node: api.config.node,
+        version: api.config.version.to_owned(),
+        feature_level: resident.cluster.level(),
+        leader: status.leader,
+        term: status.term,
+        in_office: leads.then(|| api.leader.in_office()),
+        members: members(api, &status),
+        joint: status.members.joint,
+        last_log_index: status.last_log,
+        committed_index: status.committed,
+        applied_index: status.applied,
+        snapshot_index: status.snapshot,
+        purged_index: status.purged,
+        quorum_ack_age_ms: status.quorum_ack_age_ms,
+        tzdata: Some(api.compiler.zones(&resident.almanac).release().to_owned()),
+        paused: resident.cluster.paused.as_ref().map(paused),
+        log_time: has_begun(resident.applied.now).then(|| resident.applied.now.into()),
+        clock,
+        totals: wire::ClusterLimits {
+            tenants: count(resident.tenants.len()),
+            queues: count(resident.queues.len()),
+            schedules: sum(|u| u.schedules),
+            open_executions: sum(|u| u.open),
+            leased: count(resident.leases.len()),
+        },
+        figures: figures
+            .iter()
+            .filter_map(|figure| {
+                let labels = figure.metric.labels.iter().zip(&figure.labels);
+                let name = labels.fold(figure.metric.name.to_owned(), |name, (label, value)| {
+                    format!("{name},{label}={value}")
+                });
+                let value = figure.value.number()?;
+                Some(wire::Figure { name, value })
+            })
+            .collect(),
+    }
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &shown(&api, &call))
+}
+
+async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::AddMember = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    if body.node == 0 {
+        issues.add(
+            &root.key("node"),
+            "required",
+            "is required and must be at least 1",
+        );
+    }
+    for (name, value) in [("peer", &body.peer), ("api", &body.api)] {
+        if value.is_empty() {
+            issues.add(&root.key(name), "required", "is required");
+        }
+    }
+    issues.number(&root.key("node"), body.node, &limits::LIMIT_VALUE);
+    if !body.peer.is_empty() && !is_host_and_port(&body.peer) {
+        let detail = "is not a host and port: write \"node-4.example:7071\"";
+        issues.add(&root.key("peer"), "invalid", detail);
+    }
+    let mut schemes = ["http://", "https://"].iter();
+    let host = schemes.find_map(|scheme| body.api.strip_prefix(scheme));
+    if !body.api.is_empty() && host.is_none_or(str::is_empty) {
+        let detail = "is not a base URL: write \"http://node-4.example:7070\"";
+        issues.add(&root.key("api"), "invalid", detail);
+    }
+    issues.finish()?;
+    let address = NodeAddress {
+        peer: body.peer,
+        api: body.api,
+    };
+    if call.rehearsal.is_some() {
+        return would_add(&api, body.node, address, body.voter);
+    }
+    let change = change_members(&api, &call).await;
+    api.consensus.add_learner(body.node, address).await?;
+    change.record().await;
+    if body.voter.unwrap_or(defaults::VOTER) {
+        promote(&api, body.node).await?;
+        change.record().await;
+    }
+    let status = api.consensus.status();
+    let member = members(&api, &status)
+        .into_iter()
+        .find(|m| m.node == body.node);
+    let member = member.unwrap_or_else(|| wire::Member {
+        node: body.node,
+        ..wire::Member::default()
+    });
+    Reply::json(200, &member)
+}
+
+/// A dry run goes by the list of members, and asks no other node.
+fn would_add(
+    api: &Api,
+    node: u64,
+    address: NodeAddress,
+    voter: Option<bool>,
+) -> Result<Reply, Error> {
+    let members = api.consensus.status().members;
+    let known = members.learners.get(&node).or(members.voters.get(&node));
+    if known.is_some_and(|known| *known != address) {
+        let why = format!("node {node} is already a member with another address");
+        return Err(MembershipError::Refused(why).into());
+    }
+    let member = wire::Member {
+        node,
+        peer: address.peer,
+        api: address.api,
+        voter: voter.unwrap_or(defaults::VOTER),
+        ..wire::Member::default()
+    };
+    Reply::json(200, &member)
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    let parts = text.rsplit_once(':');
+    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
+}
+
+async fn promote(api: &Api, node: u64) -> Result<(), Error> {
+    let waited = tokio::time::timeout(CATCH_UP, async {
+        loop {
+            match api.consensus.promote(node).await {
+                Err(MembershipError::Behind { .. } | MembershipError::InProgress) => {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+                ended => return ended,
+            }
+        }
+    });
+    match waited.await {
+        Ok(ended) => ended.map_err(Error::from),
+        Err(_) => Err(Error::new(
+            Code::MemberBehind,
+            format!(
+                "node {node} is a learner and is still receiving the log; repeat the request to make it a voter"
+            ),
+        )),
+    }
+}
+
+/// Whether `node` is this node, and most of the other voters are responding, so that its removal will be accepted.
+fn is_leader_that_can_leave(api: &Api, node: u64) -> bool {
+    let status = api.consensus.status();
+    let mut others = members(api, &status);
+    others.retain(|member| member.voter && member.node != node);
+    let responding = others
+        .iter()
+        .filter(|member| member.clock_ahead_ms.is_some());
+    node == status.id && responding.count() * 2 > others.len()
+}
+
+async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let text = call.part("node");
+    let node: u64 = text
+        .parse()
+        .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
+    if call.rehearsal.is_none() {
+        let change = change_members(&api, &call).await;
+        if is_leader_that_can_leave(&api, node) {
+            change.record_removal_of(node).await;
+        }
+        api.consensus.remove(node).await?;
+        change.record().await;
+    } else if api.consensus.status().members.voters.keys().eq([&node]) {
+        return Err(MembershipError::Refused("the last voter cannot be removed".into()).into());
+    }
+    Ok(Reply::empty())
+}
+
+async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::TransferLeadership = call.body_or_default()?;
+    if let Some(to) = body.to
+        && !api.consensus.status().members.voters.contains_key(&to)
+    {
+        let mut issues = Issues::default();
+        issues.add_at("/to".into(), "invalid", format!("node {to} is not a voter"));
+        issues.finish()?;
+    }
+    let transferred = call.rehearsal.is_none() && api.consensus.transfer_leader(body.to).await;
+    let answer = wire::Transferred {
+        transferred,
+        leader: api.consensus.status().leader,
+    };
+    Reply::json(200, &answer)
+}
+
+async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if call.rehearsal.is_some() {
+        return Reply::json(200, &clock(&api));
+    }
+    api.leader.accept_clock();
+    // The leader takes office anew for it.
+    let accepted = tokio::time::timeout(CLOCK_FOLLOWED, async {
+        while !(api.leader.clock().accepted && api.leader.in_office()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    });
+    match accepted.await {
+        Ok(()) => Reply::json(200, &clock(&api)),
+        Err(_) => Err(Error::new(
+            Code::NoLeader,
+            "the clock was not accepted, because it jumped again or another node became the leader; see `GET /v1/cluster`",
+        )),
+    }
+}
+
+async fn snapshot(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if call.rehearsal.is_none() {
+        api.consensus.trigger_snapshot().await;
+    }
+    Ok(Reply::empty())
+}
+
+async fn pause(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_pause(api, call, true).await
+}
+
+async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_pause(api, call, false).await
+}
+
+async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
+    let done = carry_pause(&api, &call, PauseScope::Cluster, is_paused).await?;
+    Ok(Reply::json(200, &shown(&api, &call))?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}

@@ -1,0 +1,192 @@
+//! Calls that replay or discard many dead letters: by id at once, by filter as an operation. Also a queue's limit on them.
+
+use std::sync::Arc;
+
+use super::operations;
+use crate::operations::read_operation;
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::actions::{self, Done, unexpected};
+use punctual_api::call::Call;
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_model::command::admin::{AdminCommand, PutDeadLetterLimit};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_validate::convert::execution_name;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, OperationAction, limits};
+
+pub(super) fn routes() -> Vec<Route> {
+    let act = |pattern, id, handler, summary| {
+        Route::new("POST", pattern, id, handler)
+            .says("executions", summary)
+            .writes()
+            .takes::<wire::DeadLetterChoice>()
+            .gives::<wire::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::QueueNotAllowed,
+                Code::QuotaExceeded,
+            ])
+    };
+    vec![
+        act(
+            "/v1/tenants/{tenant}/dead-letters:replay",
+            "replayDeadLetters",
+            handler!(replay),
+            "Replays dead letters: up to 1,000 by id, or all that match a filter.",
+        )
+        .adds_work(),
+        act(
+            "/v1/tenants/{tenant}/dead-letters:discard",
+            "discardDeadLetters",
+            handler!(discard),
+            "Deletes dead letters: up to 1,000 by id, or all that match.",
+        ),
+        Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
+            .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
+            .writes()
+            .needs(Right::Operate)
+            .takes::<wire::DeadLetterLimit>()
+            .gives::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[Code::QueueNotFound]),
+    ]
+}
+
+async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::DeadLetterLimit = call.body()?;
+    let queue = call.queue()?;
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let max = body
+        .max
+        .map(|max| issues.number(&root.key("max"), max, &limits::DEAD_LETTERS_KEPT));
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let object = format!("queue {queue}");
+    let command = AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit { queue, max });
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
+    let Outcome::Written { written, .. } = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    Ok(Reply::json(200, &body)?
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
+}
+
+async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    act(&api, &call, OperationAction::Replay).await
+}
+
+async fn discard(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    act(&api, &call, OperationAction::Discard).await
+}
+
+async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Reply, Error> {
+    let body: wire::DeadLetterChoice = call.body()?;
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let place = root.key("execution_ids");
+    let names = match (body.execution_ids, body.filter) {
+        (None, Some(filter)) => return by_filter(api, call, action, filter, body.reason).await,
+        (Some(names), None) => {
+            issues.length(&place, names.len(), &limits::BATCH_ITEMS);
+            names
+        }
+        (given, _) => {
+            let code = given.map_or("required", |_| "contradiction");
+            issues.add(&place, code, "give either execution_ids or filter");
+            Vec::new()
+        }
+    };
+    let ids = names.iter().enumerate();
+    let ids: Option<Vec<_>> = ids
+        .map(|(i, text)| execution_name(&mut issues, &place.index(i), text))
+        .collect();
+    let ids = issues.finish_with(ids)?;
+    let purpose = api.purpose(call, body.reason)?;
+    let tenant = call.tenant()?;
+    tenant_no(&api.replica.resident(), &tenant)?;
+    api.check_batch(&purpose, tenant.as_str(), ids.len())?;
+    let results =
+        actions::executions::deal_with_dead_letters(api, call, &tenant, (action, ids), &purpose)
+            .await?;
+    let index = results.iter().flatten().map(|done| done.index).max();
+    let items = names
+        .into_iter()
+        .zip(results)
+        .map(|(id, result)| result_of(call, id, result))
+        .collect();
+    let reply = Reply::json(
+        200,
+        &wire::DeadLetterResults {
+            items,
+            operation: None,
+        },
+    )?;
+    Ok(match index {
+        Some(index) => reply.at_index(index),
+        None => reply,
+    })
+}
+
+fn result_of(
+    call: &Call,
+    execution_id: String,
+    result: Result<Done, Refusal>,
+) -> wire::DeadLetterResult {
+    let (status, replay, problem) = match result.map(|done| done.outcome).map_err(Error::from) {
+        Ok(Outcome::Submitted {
+            written, execution, ..
+        }) => (
+            if written == Written::Created {
+                201
+            } else {
+                200
+            },
+            Some(execution.to_string()),
+            None,
+        ),
+        Ok(_) => (204, None, None),
+        Err(error) => (error.code.status(), None, Some(error.to_wire(""))),
+    };
+    wire::DeadLetterResult {
+        execution_id,
+        replayed_as: replay.filter(|_| call.rehearsal.is_none()),
+        result: wire::ItemStatus { status, problem },
+    }
+}
+
+async fn by_filter(
+    api: &Arc<Api>,
+    call: &Call,
+    action: OperationAction,
+    filter: wire::OperationFilter,
+    reason: Option<String>,
+) -> Result<Reply, Error> {
+    let wanted = wire::CreateOperation {
+        action,
+        tenant: Some(call.tenant()?.to_string()),
+        filter,
+        reason,
+        rate: None,
+        ramp: None,
+        canary: None,
+        max_failed: None,
+        mode: None,
+        set: None,
+    };
+    let (done, found) = operations::begin(api, call, wanted).await?;
+    let mut operation = read_operation(api, call, operations::wrote(&done)?.1)?;
+    if call.rehearsal.is_some() {
+        operation.sample = found.sample;
+    }
+    let answer = wire::DeadLetterResults {
+        items: Vec::new(),
+        operation: Some(operation),
+    };
+    Ok(Reply::json(200, &answer)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}

@@ -1,0 +1,376 @@
+//! Calls about executions.
+
+mod again;
+mod batch;
+mod groups;
+mod source;
+
+use std::sync::Arc;
+
+use self::source::Source;
+use crate::{deleted_reply, words};
+use punctual_api::Api;
+use punctual_api::actions::{self, Done, unexpected};
+use punctual_api::call::Call;
+use punctual_api::cursor::ListQuery;
+use punctual_api::http_jobs::{Requests, warnings_about};
+use punctual_api::reads::{Image, read_execution, show_execution, tenant_no};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
+use punctual_base::time::Millis;
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_model::execution::ExecutionState;
+use punctual_state::reader::Found;
+use punctual_state::reader::lists::{Listing, Selector};
+use punctual_validate::convert::chain::execution_added;
+use punctual_validate::convert::execution::cancelled_out;
+use punctual_validate::convert::filters::state_filter;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
+ with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
+const BATCH: &str = "Adds the new executions to this batch, whose queue is then the default. A submission that finds an existing \
+    execution adds no member.";
+const ADDED_BY: &str = "With `batch`: the id of the running execution that sends this request. A sealed batch accepts executions only \
+    from its own unfinished members.";
+const CONTAINS: &str =
+    "Only executions whose id, kind or schedule name contains this text, ignoring case.";
+const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
+const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let mut rows = writes();
+    rows.extend(again::routes());
+    rows.push(groups::route());
+    rows.extend(reads());
+    rows
+}
+
+fn writes() -> Vec<Route> {
+    const SUBMIT: &[Code] = &[
+        Code::TenantNotFound,
+        Code::IdConflict,
+        Code::UniqueKeyHeld,
+        Code::DependencyNotFound,
+        Code::BatchNotFound,
+        Code::BatchClosed,
+        Code::QuotaReached,
+        Code::QuotaExceeded,
+        Code::QueueNotAllowed,
+    ];
+    vec![
+        Route::new("POST", COLLECTION, "submitExecution", handler!(submit))
+            .says("executions", "Submits work, to run now or later.")
+            .writes()
+            .param("keep_latest", "boolean", KEEP_LATEST)
+            .param("batch", "string", BATCH)
+            .param("added_by", "string", ADDED_BY)
+            .adds_work()
+            .takes::<wire::SubmitExecution>()
+            .gives::<wire::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
+            .gives::<wire::Execution>(200, "An existing execution, or the result of a dry run.")
+            .refuses(SUBMIT),
+        batch::route().param("keep_latest", "boolean", KEEP_LATEST).param("batch", "string", BATCH).param("added_by", "string", ADDED_BY),
+        Route::new(
+            "POST",
+            "/v1/tenants/{tenant}/executions/{execution}:cancel",
+            "cancelExecution",
+            handler!(cancel),
+        )
+        .says(
+            "executions",
+            "Cancels an execution, or asks its worker to stop.",
+        )
+        .writes()
+        .conditional()
+        .may_take::<wire::Cancel>()
+        .gives::<wire::CancelResult>(200, "The outcome of the cancel request.")
+        .refuses(&[
+            Code::TenantNotFound,
+            Code::ExecutionNotFound,
+            Code::RevisionMismatch,
+        ]),
+        Route::new("DELETE", ITEM, "deleteExecution", handler!(delete))
+            .says("executions", "Deletes a final execution from history.")
+            .writes()
+            .gives_bare(204, "Deleted.", "")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::ExecutionNotFound,
+                Code::NotFinal,
+            ]),
+    ]
+}
+
+fn reads() -> Vec<Route> {
+    let list = |pattern, id, handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("executions", summary)
+            .reads()
+            .lists()
+            .param(
+                "view",
+                "string",
+                "`basic` (default) omits payloads, and `full` includes them.",
+            )
+            .param("schedule", "string", "Only executions of this schedule.")
+            .param("queue", "string", "Only executions in this queue.")
+            .param("kind", "string", "Only executions of this kind.")
+            .param("label", "string", "Filter by `name=value`, or by `name`.")
+            .param(
+                "group",
+                "string",
+                "Only dead letters of this group (`dead-letters/groups`).",
+            )
+            .param(
+                "operation",
+                "string",
+                "Only executions created by this operation.",
+            )
+            .param("due_from", "instant", "Due at or after this time.")
+            .param("due_to", "instant", "Due before this time.")
+            .param("finished_from", "instant", "Ended at or after this time.")
+            .param("finished_to", "instant", "Ended before this time.")
+            .param("prefix", "string", "Only ids with this prefix.")
+            .param("contains", "string", CONTAINS)
+            .gives_page::<wire::Execution>(
+                "A page of executions: open first, then finished, newest id first.",
+            )
+            .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
+    };
+    let states = "Execution states, separated by commas. `running` is an alias of `leased`, and `failed` of `dead_lettered`.";
+    vec![
+        Route::new("GET", ITEM, "getExecution", handler!(get))
+            .says(
+                "executions",
+                "Reads an execution with its attempts, or waits for its result.",
+            )
+            .reads()
+            .waits_if_asked()
+            .param(
+                "view",
+                "string",
+                "`full` (default) or `basic`, which leaves the payload out.",
+            )
+            .gives::<wire::Execution>(200, "The execution.")
+            .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]),
+        list(
+            COLLECTION,
+            "listExecutions",
+            handler!(list_all),
+            "Lists executions.",
+        )
+        .param("state", "string", states),
+        list(
+            "/v1/tenants/{tenant}/dead-letters",
+            "listDeadLetters",
+            handler!(list_dead),
+            "Lists dead letters.",
+        ),
+    ]
+}
+
+async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::SubmitExecution = call.body()?;
+    let tenant = call.tenant()?;
+    let purpose = api.purpose(&call, None)?;
+    let warnings = warnings_about(&api, tenant.as_str(), &Requests::of_submission(&body));
+    let done = actions::executions::submit_execution(&api, &call, &tenant, body, purpose).await?;
+    Ok(made_reply(&api, &call, &tenant, &done)?.warning_of(&warnings))
+}
+
+/// The answer to whatever made or found an execution: a new one as it was made, another as it is now.
+fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<Reply, Error> {
+    let (written, id) = submitted(done)?;
+    let status = if written == Written::Existing {
+        200
+    } else {
+        201
+    };
+    // One that was there already may lie in a queue that the caller does not reach: reading it decides that.
+    let reply = if written != Written::Existing && call.request.prefers("return=minimal") {
+        let only = serde_json::json!({"execution_id": call.told_id(&id).unwrap_or_default()});
+        Reply::json(status, &only)?.with("preference-applied", "return=minimal")
+    } else {
+        let (shown, revision) = shown_after(api, call, (tenant, &id), done)?;
+        Reply::json(status, &shown)?.etag(revision)
+    };
+    Ok(reply
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
+}
+
+/// What the answer to a write shows. The execution may have ended and been deleted since: a repeat still gets its first
+/// answer.
+fn shown_after(
+    api: &Api,
+    call: &Call,
+    (tenant, id): (&TenantId, &ExecutionId),
+    done: &Done,
+) -> Result<(wire::FullExecution, Revision), Error> {
+    let image = match submitted(done) {
+        Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
+        _ => Image::Basic,
+    };
+    match read_execution(api, call, tenant, id, image) {
+        Err(error) if error.code == Code::ExecutionNotFound => {
+            let bare = wire::Execution {
+                execution_id: id.to_string(),
+                tenant: tenant.to_string(),
+                ..wire::Execution::default()
+            };
+            Ok((
+                wire::Extended::new(bare, Default::default()),
+                Revision::new(done.index, 0),
+            ))
+        }
+        shown => shown,
+    }
+}
+
+pub(crate) fn submitted(done: &Done) -> Result<(Written, ExecutionId), Error> {
+    match &done.outcome {
+        Outcome::Submitted {
+            written, execution, ..
+        } => Ok((*written, execution.clone())),
+        other => Err(unexpected(other)),
+    }
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (tenant, id) = (call.tenant()?, call.execution()?);
+    let is_full = match call.param("view")? {
+        None | Some("full") => true,
+        Some("basic") => false,
+        Some(other) => {
+            let detail = format!("{other:?} is not valid; use basic or full");
+            return Err(Error::parameter("query:view", detail));
+        }
+    };
+    let wait = call.wait()?;
+    if wait > Millis::ZERO {
+        let is_open = {
+            let reader = api.replica.read();
+            let no = tenant_no(&reader, &tenant)?;
+            match reader.execution(no, &id)? {
+                Some(Found::Open(..)) => Some(no),
+                _ => None,
+            }
+        };
+        if let Some(no) = is_open {
+            api.leader.wait_final(no, id.clone(), wait).await?;
+        }
+        // The wait was long enough for this node to have been deposed.
+        api.consensus.read_barrier().await?;
+    }
+    let is_full = is_full && call.rights.sees_payloads();
+    let image = if is_full { Image::Full } else { Image::Basic };
+    let (shown, revision) = read_execution(&api, &call, &tenant, &id, image)?;
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+async fn list_all(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let states = words(&query, "state", &ExecutionState::words(), state_filter)?;
+    list(api, call, query, states).await
+}
+
+async fn list_dead(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    list(api, call, query, Some(vec![ExecutionState::DeadLettered])).await
+}
+
+async fn list(
+    api: Arc<Api>,
+    call: Call,
+    query: ListQuery,
+    states: Option<Vec<ExecutionState>>,
+) -> Result<Reply, Error> {
+    let tenant = call.tenant()?;
+    let (selection, mut search) = source::filters(&query, states)?;
+    let label = selection.label.clone();
+    let schedule = selection.schedule.clone();
+    let (no, selector) = {
+        let resident = api.replica.resident();
+        let reached = call.rights.queues_of(&resident);
+        let selector = Selector::new(&resident, selection, reached);
+        (tenant_no(&resident, &tenant)?, selector)
+    };
+    let rights = Arc::clone(&call.rights);
+    let page = api.long_read(move |api| {
+        let (listing, indexed_label) = source::listing_for(&api.replica, no, label);
+        search.indexed_label = indexed_label;
+        let source = Source {
+            listing: &listing,
+            tenant: no,
+            schedule: schedule.as_ref(),
+            selector: &selector,
+            search: &search,
+        };
+        let found = source.page(query.position.as_deref(), query.size())?;
+        let mut items = Vec::with_capacity(found.items.len());
+        let now = api.leader.now().max(listing.now());
+        for found in &found.items {
+            let payload = payload(&listing, no, found, query.is_full)?;
+            let shown = show_execution((&api.replica.resident(), now), &tenant, found, payload);
+            let added = execution_added(found.execution());
+            items.push(wire::Extended::new(rights.shown_execution(shown), added));
+        }
+        Ok(wire::Page {
+            items,
+            next_cursor: query.next(found.next),
+        })
+    });
+    Reply::json(200, &page.await?)
+}
+
+fn payload(
+    listing: &Listing,
+    tenant: TenantNo,
+    found: &Found,
+    is_full: bool,
+) -> Result<Option<Vec<u8>>, Error> {
+    if !is_full {
+        return Ok(None);
+    }
+    let row = found.execution();
+    let apart = match row.payload {
+        punctual_model::execution::StoredPayload::Inline => None,
+        punctual_model::execution::StoredPayload::Body { .. } => listing.body(tenant, &row.id)?,
+    };
+    Ok(Some(apart.unwrap_or_else(|| row.template.payload.clone())))
+}
+
+async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Cancel = call.body_or_default()?;
+    let purpose = api.purpose(&call, body.reason)?;
+    let mode = body.mode.unwrap_or_default();
+    let (tenant, id) = (call.tenant()?, call.execution()?);
+    let target = (tenant.clone(), id.clone());
+    let done = actions::executions::cancel_execution(&api, &call, target, mode, &purpose).await?;
+    let Outcome::Cancelled(did) = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    let state = if done.is_replayed {
+        None
+    } else {
+        let reader = api.state(&call);
+        let no = tenant_no(&reader, &tenant)?;
+        reader.execution(no, &id)?.map(|found| found.state())
+    };
+    let answer = cancelled_out(&id, did, state);
+    Ok(Reply::json(200, &answer)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}
+
+async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let target = (call.tenant()?, call.execution()?);
+    let purpose = api.purpose(&call, None)?;
+    let done = actions::executions::delete_execution(&api, &call, target, &purpose).await?;
+    Ok(deleted_reply(&done))
+}

@@ -1,0 +1,200 @@
+//! The endpoint that submits many executions in one request.
+//!
+//! Client libraries use it to combine concurrent single submissions, so an item must behave as it would alone: same
+//! idempotency key, same status, and on request the same response body.
+
+mod compact;
+
+use std::sync::Arc;
+
+use self::compact::{Runs, alike};
+use super::{shown_after, submitted};
+use punctual_api::Api;
+use punctual_api::actions::{self, Done};
+use punctual_api::call::Call;
+use punctual_api::http_jobs::{Requests, warnings_about_items};
+use punctual_api::idempotency::keys_of_items;
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::{Reply, written_word};
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::TenantId;
+use punctual_model::command::outcome::{Refusal, Written};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// Reading more executions back than this would hold up the other requests of a serving thread.
+const INLINE_READS_MAX: usize = 100;
+
+type ItemResult = Result<Option<Done>, Error>;
+
+/// The optional parts of each item's result.
+struct Shown {
+    executions: bool,
+    /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
+    alike: Vec<bool>,
+    /// Only for items with their own keys: a batch that is repeated under one key gets an identical response.
+    replays: bool,
+}
+
+pub(super) fn route() -> Route {
+    Route::new(
+        "POST",
+        "/v1/tenants/{tenant}/executions:batch",
+        "submitExecutions",
+        handler!(submit),
+    )
+    .says(
+        "executions",
+        "Submits up to 1,000 executions. Each is accepted or rejected on its own.",
+    )
+    .writes()
+    .adds_work()
+    .takes::<wire::KeyedBatch>()
+    .gives::<wire::KeyedResults>(200, "One result for each item, in request order.")
+    .refuses(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])
+}
+
+async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let mut body: wire::KeyedBatch = call.body()?;
+    let count = body.items.len();
+    let mut issues = Issues::default();
+    issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
+    if let Some(keys) = &body.idempotency_keys {
+        let place = At::Root.key("idempotency_keys");
+        issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
+    }
+    if let Some(traceparents) = &body.traceparents {
+        let (root, entries) = (At::Root, traceparents.len());
+        let place = root.key("traceparents");
+        issues.length(&place, entries, &limits::BATCH_ITEMS);
+        if entries != count {
+            let detail = format!(
+                "has {entries} entries for {count} items; send one trace context or null for each"
+            );
+            issues.add(&place, "invalid", detail);
+        }
+    }
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let tenant = call.tenant()?;
+    let purposes = match &body.idempotency_keys {
+        Some(keys) => {
+            let keys = keys_of_items(&call, keys)?.into_iter();
+            keys.map(|key| purpose.with_key(key)).collect()
+        }
+        None => {
+            api.check_batch(&purpose, tenant.as_str(), count)?;
+            (0..count).map(|i| purpose.item(i)).collect::<Vec<_>>()
+        }
+    };
+    let warnings = warnings_about_items(
+        &api,
+        body.items
+            .iter()
+            .enumerate()
+            .map(|(i, item)| (tenant.as_str(), i, Requests::of_submission(item))),
+    );
+    let is_full = call.request.prefers("return=representation");
+    let traceparents = body.traceparents.unwrap_or_default();
+    // A dry run shows no ids, so its items could not be told apart.
+    let alike = match is_full && call.request.prefers("compact") && call.rehearsal.is_none() {
+        true => alike(&mut body.items, &traceparents),
+        false => Vec::new(),
+    };
+    let results = actions::executions::submit_executions(
+        &api,
+        &call,
+        &tenant,
+        (body.items, &traceparents),
+        &purposes,
+    )
+    .await?;
+    // Checked only now, because reading the state waits for any entry that is being applied.
+    if results.iter().all(Result::is_err) {
+        tenant_no(&api.replica.resident(), &tenant)?;
+    }
+    check_batch_is_open(&results)?;
+    let done = results.iter().flatten().flatten();
+    let index = done.map(|done| done.index).max();
+    let shown = Shown {
+        executions: is_full,
+        alike,
+        replays: body.idempotency_keys.is_some(),
+    };
+    let respond = move |api: &Api| response(api, &call, &tenant, &results, &shown);
+    let reply = match is_full && count > INLINE_READS_MAX {
+        true => api.long_read(respond).await?,
+        false => respond(&api)?,
+    };
+    let reply = reply.warning_of(&warnings);
+    Ok(match index {
+        Some(index) => reply.at_index(index),
+        None => reply,
+    })
+}
+
+/// Fails the whole request if its batch rejected every item, so that a caller who checks only the status notices.
+fn check_batch_is_open(results: &[ItemResult]) -> Result<(), Error> {
+    let is_closed =
+        |result: &ItemResult| matches!(result, Err(error) if error.code == Code::BatchClosed);
+    match results.first() {
+        Some(Err(error)) if results.iter().all(is_closed) => Err(error.clone()),
+        _ => Ok(()),
+    }
+}
+
+fn response(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    results: &[ItemResult],
+    shown: &Shown,
+) -> Result<Reply, Error> {
+    let read = |done: &Done| shown_after(api, call, (tenant, &submitted(done)?.1), done);
+    let mut runs = Runs::new(results, &shown.alike);
+    let mut accepted = |at: usize, done: &Done| -> Result<wire::KeyedResult, Error> {
+        let (written, id) = submitted(done)?;
+        let mut item = wire::KeyedResult::default();
+        item.execution_id = call.told_id(&id);
+        item.outcome = Some(written_word(written).to_owned());
+        item.result.status = match written {
+            Written::Existing => 200,
+            _ => 201,
+        };
+        item.replayed = (shown.replays && done.is_replayed).then_some(true);
+        if shown.executions {
+            let (execution, revision) = read(done)?;
+            item.execution = Some(execution.base);
+            item.etag = Some(format!("\"{revision}\""));
+            let next = runs.after((at, revision), |done| Some(read(done).ok()?.1));
+            (item.next_ids, item.next_revisions) = next.unzip();
+        }
+        Ok(item)
+    };
+    let mut body = wire::KeyedResults::default();
+    let mut at = 0;
+    while let Some(result) = results.get(at) {
+        let item = match result {
+            Ok(Some(done)) => accepted(at, done).unwrap_or_else(|error| rejected(&error)),
+            Ok(None) => rejected(&Refusal::Superseded.into()),
+            Err(error) => rejected(error),
+        };
+        at += 1 + item.next_ids.as_ref().map_or(0, Vec::len);
+        body.items.push(item);
+    }
+    let reply = Reply::json(200, &body)?;
+    Ok(match shown.executions {
+        true => reply.with("preference-applied", "return=representation"),
+        false => reply,
+    })
+}
+
+fn rejected(error: &Error) -> wire::KeyedResult {
+    let mut item = wire::KeyedResult::default();
+    item.result = wire::ItemStatus {
+        status: error.code.status(),
+        problem: Some(error.to_wire("")),
+    };
+    item
+}

@@ -1,0 +1,104 @@
+//! Finds the items of a batch whose execution need not be read or sent, because it equals the previous item's.
+//!
+//! A response does not show the payload. So submissions that differ only in their payload, and that one log entry created,
+//! get executions that differ only in id and revision. Reading, encoding and decoding each would cost as much as storing it.
+
+use super::ItemResult;
+use punctual_api::actions::Done;
+use punctual_base::ids::{ExecutionId, Revision};
+use punctual_base::width;
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_wire as wire;
+
+/// For each item, whether only its payload differs from the previous item. The items are the same afterwards.
+pub(super) fn alike(
+    items: &mut [wire::SubmitExecution],
+    traceparents: &[Option<String>],
+) -> Vec<bool> {
+    let mut alike = vec![false; items.len()];
+    let mut payloads = [wire::Json::default(), wire::Json::default()];
+    for (at, is_alike) in alike.iter_mut().enumerate().skip(1) {
+        let Some([previous, item]) = items.get_mut(at - 1..=at) else {
+            continue;
+        };
+        // These make the execution depend on other executions.
+        if item.execution_id.is_some() || item.unique.is_some() || item.after.is_some() {
+            continue;
+        }
+        swap_payloads([&mut *previous, &mut *item], &mut payloads);
+        *is_alike = previous == item && traceparents.get(at - 1) == traceparents.get(at);
+        swap_payloads([&mut *previous, &mut *item], &mut payloads);
+    }
+    alike
+}
+
+fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::Json; 2]) {
+    for (item, payload) in items.into_iter().zip(payloads) {
+        std::mem::swap(&mut item.payload, payload);
+    }
+}
+
+/// Finds runs: consecutive items that are alike, and were created by one log entry.
+pub(super) struct Runs<'a> {
+    results: &'a [ItemResult],
+    alike: &'a [bool],
+    /// Items before this one belong to a run that was examined already.
+    examined: usize,
+}
+
+impl<'a> Runs<'a> {
+    pub(super) const fn new(results: &'a [ItemResult], alike: &'a [bool]) -> Self {
+        Self {
+            results,
+            alike,
+            examined: 0,
+        }
+    }
+
+    /// The ids and revisions of the run that follows item `first`, whose execution has `revision`. `read` gives the revision
+    /// of another item. `None` if the next item must be read.
+    pub(super) fn after(
+        &mut self,
+        (first, revision): (usize, Revision),
+        read: impl Fn(&Done) -> Option<Revision>,
+    ) -> Option<(Vec<String>, Vec<String>)> {
+        let index = created(self.results.get(first).filter(|_| first >= self.examined)?)?
+            .0
+            .index;
+        let rest = self.results.iter().zip(self.alike).skip(first + 1);
+        let run: Vec<_> = rest
+            .map_while(|(result, is_alike)| {
+                created(result).filter(|(done, _)| *is_alike && done.index == index)
+            })
+            .collect();
+        self.examined = first + 1 + run.len();
+        let place = revision
+            .number()
+            .checked_sub(Revision::new(index, 0).number())?;
+        let last = u32::try_from(place.checked_add(width::to_u64(run.len()))?).ok()?;
+        // Commands keep their order. If the revisions at both ends are as far apart as the items, those between are
+        // consecutive. They are not if a worker has already changed one of the two executions.
+        if read(run.last()?.0)? != Revision::new(index, last) {
+            return None;
+        }
+        let places = u32::try_from(place).ok()? + 1..=last;
+        let revisions = places.map(|place| Revision::new(index, place).to_string());
+        Some((
+            run.iter().map(|(_, id)| id.to_string()).collect(),
+            revisions.collect(),
+        ))
+    }
+}
+
+/// The outcome and id of an item that this request created.
+fn created(result: &ItemResult) -> Option<(&Done, &ExecutionId)> {
+    let done = result.as_ref().ok()?.as_ref()?;
+    match &done.outcome {
+        Outcome::Submitted {
+            written: Written::Created,
+            execution,
+            ..
+        } if !done.is_replayed => Some((done, execution)),
+        _ => None,
+    }
+}

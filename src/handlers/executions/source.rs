@@ -1,0 +1,157 @@
+//! The two lists behind one: open executions, then final ones, each newest id first.
+
+use crate::range_filter;
+use punctual_api::cursor::ListQuery;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_model::execution::ExecutionState;
+use punctual_model::label_index::LabelState;
+use punctual_model::operation::Selection;
+use punctual_state::reader::Found;
+use punctual_state::reader::lists::{Listing, PageOf, Search, Selector, Size};
+use punctual_state::replica::Replica;
+use punctual_validate::convert::filters::{group_of, label_of};
+use punctual_validate::convert::operation::operation_of;
+use punctual_validate::problem::Error;
+
+/// First byte of a position among open executions.
+const OPEN: u8 = b'o';
+/// First byte of a position among final ones.
+const FINAL: u8 = b'f';
+
+/// The two lists behind one: open executions, then final ones.
+pub(super) struct Source<'a> {
+    pub(super) listing: &'a Listing,
+    pub(super) tenant: TenantNo,
+    pub(super) schedule: Option<&'a ScheduleId>,
+    pub(super) selector: &'a Selector,
+    pub(super) search: &'a Search,
+}
+
+impl Source<'_> {
+    pub(super) fn page(&self, position: Option<&[u8]>, size: Size) -> Result<PageOf<Found>, Error> {
+        let (part, place) = match position.and_then(|p| p.split_first()) {
+            None => (OPEN, None),
+            Some((part, place)) => (*part, (!place.is_empty()).then_some(place)),
+        };
+        let mut shown = PageOf::empty();
+        if part == OPEN && self.selector.looks_at(false) && self.search.takes_open() {
+            shown = self.open(place, size)?;
+            if let Some(next) = shown.next {
+                shown.next = Some(tagged(OPEN, &next));
+                return Ok(shown);
+            }
+        }
+        if !self.selector.looks_at(true) {
+            return Ok(shown);
+        }
+        let left = size.beside(&shown);
+        if left.is_used_up() {
+            shown.next = Some(vec![FINAL]);
+            return Ok(shown);
+        }
+        let place = place.filter(|_| part == FINAL);
+        let page = self.ended(place, left)?;
+        shown.items.extend(page.items);
+        shown.next = page.next.map(|next| tagged(FINAL, &next));
+        Ok(shown)
+    }
+
+    fn open(&self, before: Option<&[u8]>, size: Size) -> Result<PageOf<Found>, Error> {
+        let keep = |found: &Found| self.selector.takes(found) && self.search.takes(found);
+        Ok(match self.schedule {
+            Some(schedule) => {
+                self.listing
+                    .open_executions_of(self.tenant, schedule, before, size, keep)?
+            }
+            None => self
+                .listing
+                .search_open(self.tenant, self.search, before, size, keep)?,
+        })
+    }
+
+    fn ended(&self, before: Option<&[u8]>, size: Size) -> Result<PageOf<Found>, Error> {
+        let keep = |found: &Found| self.selector.takes(found) && self.search.takes(found);
+        Ok(match self.schedule {
+            Some(schedule) => {
+                self.listing
+                    .final_executions_of(self.tenant, schedule, before, size, keep)?
+            }
+            None => self
+                .listing
+                .search_final(self.tenant, self.search, before, size, keep)?,
+        })
+    }
+}
+
+/// An image of the store, and the `label` of a search if that image has a complete index of it.
+pub(super) fn listing_for(
+    replica: &Replica,
+    tenant: TenantNo,
+    label: Option<(String, Option<String>)>,
+) -> (Listing, Option<(String, String)>) {
+    let is_ready = |(name, _): &(String, String)| {
+        let resident = replica.resident();
+        let state = resident
+            .tenants
+            .get(&tenant)
+            .and_then(|row| row.label_index.as_ref()?.labels.get(name));
+        state == Some(&LabelState::Ready)
+    };
+    // Checked on both sides, because the index may change while the image is taken.
+    let label = label
+        .and_then(|(name, value)| Some((name, value?)))
+        .filter(is_ready);
+    (Listing::of(replica), label.filter(is_ready))
+}
+
+fn tagged(part: u8, place: &[u8]) -> Vec<u8> {
+    let mut position = vec![part];
+    position.extend_from_slice(place);
+    position
+}
+
+/// What a list asks for.
+pub(super) fn filters(
+    query: &ListQuery,
+    states: Option<Vec<ExecutionState>>,
+) -> Result<(Selection, Search), Error> {
+    let (due_from, due_to) = range_filter(query, "due_from", "due_to")?;
+    let (finished_from, finished_to) = range_filter(query, "finished_from", "finished_to")?;
+    let schedule = match query.filter("schedule") {
+        None => None,
+        Some(text) => Some(
+            ScheduleId::new(text)
+                .map_err(|why| Error::parameter("query:schedule", format!("the name {why}")))?,
+        ),
+    };
+    let selection = Selection {
+        states: states.unwrap_or_default(),
+        schedule,
+        queue: query.filter("queue").map(str::to_owned),
+        kind: query.filter("kind").map(str::to_owned),
+        label: query.filter("label").map(label_of),
+        group: parsed(query, "group", group_of)?,
+        due_from,
+        due_to,
+        operation: parsed(query, "operation", operation_of)?,
+    };
+    let search = Search {
+        prefix: query.filter("prefix").unwrap_or_default().to_owned(),
+        contains: query.filter("contains").map(str::to_lowercase),
+        finished_from,
+        finished_to,
+        group: selection.group,
+        indexed_label: None,
+    };
+    Ok((selection, search))
+}
+
+/// Reads a filter that is a name of ours.
+fn parsed<T>(
+    query: &ListQuery,
+    name: &str,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Error> {
+    let read = |text| read(text).map_err(|why| Error::parameter(format!("query:{name}"), why));
+    query.filter(name).map(read).transpose()
+}

@@ -1,0 +1,93 @@
+//! Calls that say why something waits. They ask the leader, because only it knows which workers there are.
+
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::call::Call;
+use punctual_api::explain::{explain_execution, explain_queue, explain_schedule};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+/// The rows: each call as a `GET`, and as a `POST` like other actions.
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let execution = Route::new(
+        "GET",
+        "/v1/tenants/{tenant}/executions/{execution}:explain",
+        "explainExecution",
+        handler!(execution),
+    )
+    .says(
+        "executions",
+        "Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends.",
+    )
+    .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]);
+    let schedule = Route::new(
+        "GET",
+        "/v1/tenants/{tenant}/schedules/{schedule}:explain",
+        "explainSchedule",
+        handler!(schedule),
+    )
+    .says(
+        "schedules",
+        "Explains whether a schedule fires, what will block its next occurrence, and what its open executions are waiting for.",
+    )
+    .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound]);
+    let queue = Route::new(
+        "GET",
+        "/v1/queues/{queue}:explain",
+        "explainQueue",
+        handler!(queue),
+    )
+    .says(
+        "queues",
+        "Explains what a queue's ready executions are waiting for, grouped by their requirements.",
+    )
+    .refuses(&[Code::QueueNotFound]);
+    let rows = [
+        (execution, "explainExecutionByPost"),
+        (schedule, "explainScheduleByPost"),
+        (queue, "explainQueueByPost"),
+    ];
+    let both = |(get, id): (Route, &'static str)| {
+        let get = get
+            .asks_leader()
+            .needs(Right::Read)
+            .narrows()
+            .gives::<wire::Explanation>(200, "The explanation.");
+        let post = Route {
+            method: "POST",
+            id,
+            ..get.clone()
+        };
+        [get, post]
+    };
+    rows.into_iter().flat_map(both).collect()
+}
+
+async fn execution(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (tenant, id) = (call.tenant()?, call.execution()?);
+    let rights = Arc::clone(&call.rights);
+    api.consensus.read_barrier().await?;
+    let explained = api.long_read(move |api| explain_execution(api, &rights, &tenant, &id));
+    Reply::json(200, &explained.await?)
+}
+
+async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (tenant, id) = (call.tenant()?, call.schedule()?);
+    let rights = Arc::clone(&call.rights);
+    api.consensus.read_barrier().await?;
+    let explained = api.long_read(move |api| explain_schedule(api, &rights, &tenant, &id));
+    Reply::json(200, &explained.await?)
+}
+
+async fn queue(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let queue = call.queue()?;
+    let rights = Arc::clone(&call.rights);
+    api.consensus.read_barrier().await?;
+    let explained = api.long_read(move |api| explain_queue(api, &rights, &queue));
+    Reply::json(200, &explained.await?)
+}

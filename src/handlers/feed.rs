@@ -1,0 +1,190 @@
+//! Calls about the change feed: its settings, a stream of server-sent events, and a long poll.
+
+mod consumer;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc::{Sender, channel};
+
+use self::consumer::Consumer;
+use punctual_api::Api;
+use punctual_api::actions::{self, unexpected};
+use punctual_api::call::Call;
+use punctual_api::reply::{Pieces, Reply};
+use punctual_api::routes::{Route, Waits, handler};
+use punctual_model::command::admin::{AdminCommand, PutFeed};
+use punctual_model::command::outcome::Outcome;
+use punctual_validate::defaults;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+const STREAM: &str = "text/event-stream";
+/// Longest silence of a stream.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// How long a stream waits for a reader that takes nothing.
+const UNREAD: Duration = Duration::from_secs(30);
+
+pub(super) fn routes() -> Vec<Route> {
+    const AFTER: &str = "Where to start: after a log index, an `event_id` or a `next` value; `oldest`; or `now` (default).";
+    const ACTION: &str = "Only events with this action (`execution.succeeded`) or object type (`schedule`). Separate several values with commas.";
+    const STREAMS: &str =
+        "Streams changes as server-sent events, in order. `Last-Event-ID` overrides `after`.";
+    let events = |pattern, id, handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("feed", summary)
+            .reads()
+            .narrows()
+            .param("after", "string", AFTER)
+            .param("tenant", "string", "Only events of this tenant.")
+            .param("action", "string", ACTION)
+            .param(
+                "queue",
+                "string",
+                "Only events about executions in this queue.",
+            )
+            .param(
+                "kind",
+                "string",
+                "Only events about executions of this kind.",
+            )
+            .refuses(&[Code::EventsGone, Code::FeedDisabled, Code::TenantNotFound])
+    };
+    let polls = events(
+        "/v1/events:poll",
+        "pollEvents",
+        handler!(poll),
+        "Reads the next changes, in order, or waits for one.",
+    )
+    .param("page_size", "integer", "Most events.")
+    .param("wait_ms", "integer", "How long to wait for an event.")
+    .gives::<wire::FeedEvents>(
+        200,
+        "The events, if any, and the position for the next request.",
+    );
+    vec![
+        events("/v1/events", "streamEvents", handler!(stream), STREAMS).gives_bare(
+            200,
+            "The `data` of each message is a `FeedEvent`.",
+            STREAM,
+        ),
+        Route {
+            waits: Waits::Asked,
+            ..polls
+        },
+        Route::new("GET", "/v1/feed", "getFeed", handler!(get))
+            .says("feed", "Whether the change feed is on, and its retention.")
+            .reads()
+            .narrows()
+            .gives::<wire::Feed>(200, "The settings."),
+        Route::new("PUT", "/v1/feed", "putFeed", handler!(put))
+            .says(
+                "feed",
+                "Turns the change feed on or off, or sets its retention.",
+            )
+            .writes()
+            .takes::<wire::Feed>()
+            .gives::<wire::Feed>(200, "The settings."),
+    ]
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let retention = api.state(&call).feed.retention.map(Into::into);
+    let enabled = Some(retention.is_some());
+    Reply::json(200, &wire::Feed { enabled, retention })
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Feed = call.body()?;
+    let mut issues = Issues::default();
+    let keep = body.retention.unwrap_or(defaults::FEED_RETENTION.into());
+    let keep = issues.span(&At::Root.key("retention"), keep, &limits::RETENTION_MS);
+    issues.finish()?;
+    let retention = (body.enabled != Some(false)).then_some(keep);
+    let command = AdminCommand::PutFeed(PutFeed { retention });
+    let purpose = api.purpose(&call, None)?;
+    let done =
+        actions::admin::administer(&api, &call, "feed".to_owned(), &purpose, command).await?;
+    let Outcome::Written { written, .. } = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    Ok(get(api, call)
+        .await?
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
+}
+
+async fn poll(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let wait = call.wait()?.to_duration();
+    if !wait.is_zero() {
+        // A call that waits is brought to the leader, and has passed no barrier.
+        api.consensus.read_barrier().await?;
+    }
+    let size = call.number("page_size", &limits::PAGE_SIZE)?;
+    let mut consumer = Consumer::new(api, call, size.unwrap_or(defaults::PAGE_SIZE))?;
+    Reply::json(200, &consumer.next(wait).await?)
+}
+
+async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let is_head = call.request.method == "HEAD";
+    let request_id = call.request.request_id.clone();
+    let mut consumer = Consumer::new(Arc::clone(&api), call, defaults::PAGE_SIZE)?;
+    // Before the status is sent, so that it can be 410.
+    let first = consumer.next(Duration::ZERO).await?;
+    if is_head {
+        return Ok(Reply::raw(200, STREAM, Bytes::new()));
+    }
+    let (sender, source) = channel(1);
+    let node = Arc::clone(&api);
+    let task = async move {
+        let ended = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            () = node.stop_begun() => return,
+            ended = send(&node, &mut consumer, first, &sender) => ended,
+        };
+        if let Err(error) = ended {
+            let problem = serde_json::to_string(&error.to_wire(&request_id)).unwrap_or_default();
+            let last = format!("event: problem\ndata: {problem}\n\n");
+            let _unread = sender.send_timeout(Ok(last.into()), UNREAD).await;
+        }
+    };
+    let task = punctual_api::offload::Caller::current().pays_for(task);
+    let _ends_by_itself = api.runtime.spawn("events", Box::pin(task));
+    Ok(Reply::pieces(STREAM, Pieces::new(None, source))
+        .with("cache-control", "no-store")
+        .with("x-accel-buffering", "no"))
+}
+
+/// Sends page after page, until nobody takes them.
+async fn send(
+    api: &Api,
+    consumer: &mut Consumer,
+    mut page: wire::FeedEvents,
+    sender: &Sender<io::Result<Bytes>>,
+) -> Result<(), Error> {
+    loop {
+        let mut text = String::new();
+        for event in &page.events {
+            let data = serde_json::to_string(event)
+                .map_err(|error| punctual_validate::problem::unwritable(&error))?;
+            text += &format!("id: {}\ndata: {data}\n\n", event.event_id);
+        }
+        if page.events.is_empty() {
+            // No message, but the reader's position moves: a narrow filter must not let it fall out of retention.
+            text = format!("id: {}\n\n", page.next);
+        }
+        if sender.send_timeout(Ok(text.into()), UNREAD).await.is_err() {
+            return Ok(());
+        }
+        page = consumer.next(HEARTBEAT).await?;
+        if page.events.is_empty() && !page.more {
+            // A node that is cut off must not pass for a quiet cluster.
+            api.consensus.read_barrier().await?;
+        }
+    }
+}

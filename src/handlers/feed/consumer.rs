@@ -1,0 +1,190 @@
+//! One consumer of the change feed: what it wants, how far it is, and its wait for more.
+//!
+//! Callers: the stream and the poll. Invariants: it reads the store and apply knows nothing of it, so a slow one holds nothing
+//! back; its token is looked at again for every page.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use punctual_api::Api;
+use punctual_api::access::Rights;
+use punctual_api::call::Call;
+use punctual_api::shares::Slot;
+use punctual_base::time::corrections::Corrections;
+use punctual_base::width;
+use punctual_model::command::outcome::Refusal;
+use punctual_model::feed::{FeedEvent, FeedPosition};
+use punctual_state::feed::{self, Missed};
+use punctual_state::reader::lists::Size;
+use punctual_validate::convert::audit::{OBJECTS, event_out, parts_of};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+/// Between two looks at the end of the feed, so that a busy log wakes a consumer for many entries at once.
+const GATHER: Duration = Duration::from_millis(25);
+const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
+ follow the feed from that position";
+
+struct Filter {
+    tenant: Option<String>,
+    /// Empty: all.
+    actions: Vec<String>,
+    queue: Option<String>,
+    kind: Option<String>,
+    rights: Arc<Rights>,
+}
+
+impl Filter {
+    fn of(call: &Call) -> Result<Self, Error> {
+        let text = |name| call.param(name).map(|text| text.map(str::to_owned));
+        let actions = call
+            .param("action")?
+            .into_iter()
+            .flat_map(|all| all.split(','));
+        let actions: Vec<String> = actions.map(str::to_owned).collect();
+        let is_known =
+            |action: &str| OBJECTS.contains(&action.split('.').next().unwrap_or_default());
+        if let Some(action) = actions.iter().find(|action| !is_known(action)) {
+            let detail = format!("{action:?} must begin with one of {}", OBJECTS.join(", "));
+            return Err(Error::parameter("query:action", detail));
+        }
+        let tenant = text("tenant")?;
+        if tenant
+            .as_ref()
+            .is_some_and(|name| !call.rights.reaches_tenant(name))
+        {
+            return Err(Refusal::TenantNotFound.into());
+        }
+        Ok(Self {
+            tenant,
+            actions,
+            queue: text("queue")?,
+            kind: text("kind")?,
+            rights: Arc::clone(&call.rights),
+        })
+    }
+
+    fn keeps(&self, event: &FeedEvent) -> bool {
+        let (parts, work) = (parts_of(&event.record), event.work.as_ref());
+        let queue = work.and_then(|work| Some(work.queue.as_ref()?.as_str()));
+        let kind = work.and_then(|work| Some(work.kind.as_ref()?.as_str()));
+        let fits = |wanted: &Option<String>, found: Option<&str>| {
+            wanted.is_none() || wanted.as_deref() == found
+        };
+        let is_it = |action: &String| action == parts.object || *action == event.record.action;
+        self.rights.reads_about(&parts)
+            && queue.is_none_or(|name| self.rights.reaches_queue(name))
+            && (self.actions.is_empty() || self.actions.iter().any(is_it))
+            && fits(&self.tenant, parts.tenant)
+            && fits(&self.queue, queue)
+            && fits(&self.kind, kind)
+    }
+}
+
+pub(super) struct Consumer {
+    api: Arc<Api>,
+    call: Call,
+    filter: Arc<Filter>,
+    size: Size,
+    position: FeedPosition,
+    /// The last page reached the end of the feed.
+    is_at_end: bool,
+    _place: Slot,
+}
+
+impl Consumer {
+    pub(super) fn new(api: Arc<Api>, call: Call, page_size: u64) -> Result<Self, Error> {
+        let (pointer, after) = match call.request.header("last-event-id")? {
+            None => ("query:after", call.param("after")?),
+            header => ("header:last-event-id", header),
+        };
+        let position = match after {
+            None | Some("now") => FeedPosition::after(api.replica.read().token()),
+            Some("oldest") => FeedPosition::after(feed::horizon(&api.replica.resident())),
+            Some(text) => text.parse().map_err(|_| {
+                let detail =
+                    format!("{text:?} is not a valid position; write 8123, 8123.4, oldest or now");
+                Error::parameter(pointer, detail)
+            })?,
+        };
+        let place = api.shares.consumers.take(call.rights.share.as_ref())?;
+        Ok(Self {
+            filter: Arc::new(Filter::of(&call)?),
+            size: Size::of(width::to_usize(page_size)),
+            position,
+            is_at_end: false,
+            _place: place,
+            api,
+            call,
+        })
+    }
+
+    /// The next page; without events only after `wait`, or when it has looked at as many as a page may.
+    pub(super) async fn next(&mut self, wait: Duration) -> Result<wire::FeedEvents, Error> {
+        let deadline = Instant::now() + wait;
+        loop {
+            if self.is_at_end
+                && let Ok(moved) = timeout_at(deadline, self.log_moves()).await
+            {
+                moved?;
+            }
+            let (after, size, filter) = (self.position, self.size, Arc::clone(&self.filter));
+            let read = self.api.long_read(move |api| {
+                Ok(feed::read(&api.replica, after, size, |event| {
+                    filter.keeps(event)
+                })?)
+            });
+            let page = read.await?.map_err(|why| self.missed(why))?;
+            self.api.still_admits(&self.call)?;
+            (self.position, self.is_at_end) = (page.next, !page.is_cut);
+            if page.is_cut || !page.events.is_empty() || Instant::now() >= deadline {
+                return Ok(wire::FeedEvents {
+                    events: Corrections::during(self.api.leader.corrections().as_ref(), || {
+                        page.events.into_iter().map(event_out).collect()
+                    }),
+                    next: page.next.to_string(),
+                    more: page.is_cut,
+                });
+            }
+        }
+    }
+
+    async fn log_moves(&self) -> Result<u64, Error> {
+        sleep(GATHER).await;
+        let base = self.api.replica.resident().cluster.index_base;
+        let next = self.position.token.saturating_sub(base).saturating_add(1);
+        Ok(self.api.consensus.applied(next).await?)
+    }
+
+    fn missed(&self, why: Missed) -> Error {
+        let position = self.position;
+        let is_stale = matches!(self.call.param("consistency"), Ok(Some("stale")));
+        let (code, detail) = match why {
+            Missed::Off => (
+                Code::FeedDisabled,
+                "the change feed is off; run `punctual feed enable`, or PUT /v1/feed".to_owned(),
+            ),
+            Missed::Before(oldest) => (
+                Code::EventsGone,
+                format!(
+                    "the feed begins after {oldest}, but the request asks for position {position}; {ANEW}"
+                ),
+            ),
+            Missed::Beyond(newest) if is_stale => (
+                Code::IndexNotReached,
+                format!(
+                    "this node is behind: it has reached position {newest}, but the request asks for {position}; retry, or ask another node"
+                ),
+            ),
+            Missed::Beyond(newest) => (
+                Code::EventsGone,
+                format!(
+                    "the log ends at {newest}, so position {position} belongs to another cluster; {ANEW}"
+                ),
+            ),
+        };
+        Error::new(code, detail)
+    }
+}

@@ -1,0 +1,148 @@
+//! Endpoints that list and retire the hosts on which a tenant's schedules can run.
+//!
+//! A host has one row for the tenant's own workers and one for workers that serve all tenants. Responses join the two.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::deleted_reply;
+use punctual_api::Api;
+use punctual_api::access::Rights;
+use punctual_api::actions::Done;
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::leases::EVERY_QUEUE;
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::{QueueId, TenantId};
+use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+#[must_use]
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list))
+            .says("hosts", "Lists the known values of the worker label `host`, by name.")
+            .reads()
+            .lists()
+            .gives_page::<wire::Host>("A page of hosts.")
+            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new("DELETE", "/v1/tenants/{tenant}/hosts/{host}", "retireHost", handler!(retire))
+            .says(
+                "hosts",
+                "Retires a host, so that later runs do not wait for it. Stop its workers first, or it is recorded again.",
+            )
+            .writes()
+            .gives_bare(204, "Retired.", "")
+            .refuses(&[Code::TenantNotFound, Code::HostNotFound]),
+    ]
+}
+
+/// The rows of each host, with only the workers that claim from a queue that the caller can access. Blocks on the disk.
+fn known(api: &Api, call: &Call, tenant: &TenantId) -> Result<BTreeMap<String, Vec<Host>>, Error> {
+    let reader = api.state(call);
+    let own = reader.hosts(Some(tenant_no(&reader, tenant)?))?;
+    let shared = reader.hosts(None)?;
+    drop(reader);
+    let is_reached = |queue: &QueueId| call.rights.reaches_queue(queue.as_str());
+    let mut hosts: BTreeMap<String, Vec<Host>> = BTreeMap::new();
+    for mut row in own.into_iter().chain(shared) {
+        row.workers
+            .retain(|(w, _)| w.queues.is_empty() || w.queues.iter().any(is_reached));
+        if !row.workers.is_empty() {
+            hosts.entry(row.name.clone()).or_default().push(row);
+        }
+    }
+    Ok(hosts)
+}
+
+fn host_out(rights: &Rights, name: &str, rows: &[Host]) -> wire::Host {
+    let described = rows
+        .iter()
+        .filter(|row| row.tenant.is_some() || rights.reaches_all_tenants());
+    let workers: Vec<&HostWorker> = described
+        .flat_map(|row| &row.workers)
+        .map(|(w, _)| w)
+        .collect();
+    let mut labels: BTreeMap<&String, BTreeSet<&str>> = BTreeMap::new();
+    let mut queues = BTreeSet::new();
+    for worker in workers {
+        for (label, value) in &worker.labels {
+            labels.entry(label).or_default().insert(value);
+        }
+        let named = worker.queues.iter().map(QueueId::as_str);
+        queues.extend(named.filter(|queue| rights.reaches_queue(queue)));
+        queues.extend(worker.queues.is_empty().then_some(EVERY_QUEUE));
+    }
+    let last_seen_at = rows.iter().map(Host::last_seen_at).max();
+    let mut out = wire::Host::default();
+    name.clone_into(&mut out.host);
+    out.shared = rows.iter().any(|row| row.tenant.is_none());
+    for (label, values) in labels {
+        out.labels
+            .insert(label.clone(), Vec::from_iter(values).join(","));
+    }
+    out.queues = queues.into_iter().map(str::to_owned).collect();
+    out.first_seen_at = rows
+        .iter()
+        .map(|row| row.first_seen_at)
+        .min()
+        .map(Into::into);
+    out.last_seen_at = last_seen_at.map(Into::into);
+    out.forget_at = last_seen_at.map(|at| at.plus(FORGET_AFTER).into());
+    out
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
+    let page = api.long_read(move |api| {
+        let hosts = known(api, &call, &tenant)?;
+        let all = hosts.iter();
+        page_of(
+            &query,
+            all.map(|(name, rows)| (name, host_out(&call.rights, name, rows))),
+        )
+    });
+    page.await
+}
+
+async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (tenant, name) = (call.tenant()?, call.part("host").to_owned());
+    let purpose = api.purpose(&call, None)?;
+    // The record of a key belongs to the tenant that the command names, which is none for a shared host.
+    for owner in [tenant.as_str(), ""] {
+        if let Some(answer) = api.recall(purpose.key, owner)? {
+            return Ok(deleted_reply(&Done::of(answer)?));
+        }
+    }
+    let (asking, owner) = (call.clone(), tenant.clone());
+    let mut hosts = api
+        .long_read(move |api| known(api, &asking, &owner))
+        .await?;
+    let rows = hosts.remove(&name).unwrap_or_default();
+    let may_retire = |row: &&Host| row.tenant.is_some() || call.rights.reaches_all_tenants();
+    let mut last = None;
+    // Only the last command has the key, so that a repeat after a failure in between finishes the work.
+    let mut retired = rows.iter().filter(may_retire).peekable();
+    while let Some(row) = retired.next() {
+        let command = RetireHost {
+            tenant: row.tenant.map(|_| tenant.clone()),
+            name: name.clone(),
+        };
+        let purpose = purpose.with_key(purpose.key.filter(|_| retired.peek().is_none()));
+        last = Some(api.carry_or_refuse(&call, &purpose, command.into()).await?);
+    }
+    match last {
+        Some(done) => Ok(deleted_reply(&done)),
+        None if rows.is_empty() => Err(Error::new(
+            Code::HostNotFound,
+            "the host is not known; list hosts with GET /v1/tenants/{tenant}/hosts",
+        )),
+        None => Err(Error::new(
+            Code::Forbidden,
+            "the host serves all tenants; retire it with an operator token that can access all tenants",
+        )),
+    }
+}

@@ -1,0 +1,399 @@
+//! The worker's calls, and an operator's revoke.
+
+mod claimed;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use punctual_api::access::Right;
+use punctual_api::actions::{self, Purpose};
+use punctual_api::call::Call;
+use punctual_api::logs::write::{self, Output, last_logs};
+use punctual_api::reads::tenant_no;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::{Api, leases as lease};
+use punctual_base::ids::{QueueId, TenantId, WorkerId};
+use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
+use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
+use punctual_validate::convert::{execution_name, tenant};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// How long the reports inside a claim count against `tenant_writes` at most.
+const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
+/// A response with more payload bytes than this is encoded off the serving threads.
+const LARGE_PAYLOADS: usize = 512 * 1024;
+/// So is a response with more parents than this, whose results could be as large.
+const INLINE_PARENTS: usize = LARGE_PAYLOADS / limits::RESULT_BYTES.longest();
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let mut rows = claims();
+    rows.extend(reports());
+    rows
+}
+
+fn row(pattern: &'static str, id: &'static str, handler: Handler, summary: &'static str) -> Route {
+    Route::new("POST", pattern, id, handler)
+        .says("leases", summary)
+        .asks_leader()
+        .narrows()
+}
+
+fn claims() -> Vec<Route> {
+    vec![
+        row(
+            "/v1/queues/{queue}/leases:claim",
+            "claimFromQueue",
+            handler!(claim_one),
+            "Claims work from one queue, waiting for it if necessary.",
+        )
+        .waits()
+        .repeated_by("request_id")
+        .takes::<wire::Claim>()
+        .gives::<wire::ClaimResult>(200, "Leases; the list may be empty."),
+        row(
+            "/v1/leases:claim",
+            "claim",
+            handler!(claim_several),
+            "Claims work from several queues, in order of preference.",
+        )
+        .waits()
+        .repeated_by("request_id")
+        .takes::<wire::Claim>()
+        .gives::<wire::ClaimResult>(200, "Leases; the list may be empty."),
+    ]
+}
+
+fn reports() -> Vec<Route> {
+    let results =
+        "A result for each item, in order. An item with a stale fencing token gets `lease_lost`.";
+    vec![
+        row(
+            "/v1/leases:renew",
+            "renewLeases",
+            handler!(renew),
+            "Renews leases.",
+        )
+        .vital()
+        .takes::<wire::RenewLeases>()
+        .gives::<wire::ReportResults>(200, results),
+        row(
+            "/v1/leases:complete",
+            "completeLeases",
+            handler!(complete),
+            "Reports success.",
+        )
+        .vital()
+        .takes::<wire::CompleteLeases>()
+        .gives::<wire::ReportResults>(200, results)
+        .refuses(&[Code::PayloadTooLarge]),
+        row(
+            "/v1/leases:fail",
+            "failLeases",
+            handler!(fail),
+            "Reports failure.",
+        )
+        .vital()
+        .takes::<wire::FailLeases>()
+        .gives::<wire::ReportResults>(200, results),
+        row(
+            "/v1/leases:release",
+            "releaseLeases",
+            handler!(release),
+            "Releases leases without using an attempt.",
+        )
+        .vital()
+        .takes::<wire::ReleaseLeases>()
+        .gives::<wire::ReportResults>(200, results),
+        row(
+            "/v1/leases:report",
+            "reportLeases",
+            handler!(report),
+            "Reports completions, failures and releases together.",
+        )
+        .vital()
+        .takes::<wire::ReportLeases>()
+        .gives::<wire::ReportResults>(200, results)
+        .refuses(&[Code::PayloadTooLarge]),
+        row(
+            "/v1/leases:revoke",
+            "revokeLeases",
+            handler!(revoke),
+            "Revokes leases at an operator's request; each counts as a lease loss.",
+        )
+        .needs(Right::Operate)
+        .param("reason", "string", "A reason for the audit log.")
+        .takes::<wire::RevokeLeases>()
+        .gives::<wire::RevokeResult>(200, "The number of leases revoked.")
+        .refuses(&[Code::TenantNotFound]),
+    ]
+}
+
+async fn claim_one(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let queue = call.queue()?;
+    claim(api, call, Some(queue)).await
+}
+
+async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    claim(api, call, None).await
+}
+
+async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
+    let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::Claim>(&call, &mut issues)?;
+    let claim = lease::claim(&mut issues, body, queue, &mut || api.draw());
+    let mut claim = issues.finish_with(claim)?;
+    for queue in &claim.queues {
+        call.reaches_queue(queue)?;
+    }
+    if claim.queues.is_empty() && !call.rights.reaches_all_queues() {
+        let detail = "the token can access only some queues; name them instead of \"*\"";
+        return Err(Error::new(Code::QueueNotAllowed, detail));
+    }
+    claim.owner = call.rights.owner();
+    claim.tenants = call.rights.tenants_of(&api.replica.resident());
+    let (label, value) = wire::http_call::LABEL;
+    claim.shares_slots =
+        claim.tenants.is_none() && claim.labels.get(label).is_some_and(|shown| shown == value);
+    let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
+    let heard = heard(&api, &call, &mut claim.reports);
+    if call.rehearsal.is_some() {
+        // No leases: a worker might run them.
+        let results = Box::pin(actions::leases::rehearse_reports(
+            &api,
+            &call,
+            claim.worker,
+            claim.reports,
+        ))
+        .await?;
+        let reports = lease::results_out(&items, &woven(&heard, results));
+        let answer = wire::ClaimResult {
+            reports,
+            server_time: Some(api.leader.now().into()),
+            ..wire::ClaimResult::default()
+        };
+        return claimed::reply(&api, answer, &[]);
+    }
+    let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
+    let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
+    let mut claiming = std::pin::pin!(api.leader.claim(claim));
+    // The reports are written first. The rest of a long poll must not count against the tenant.
+    let early = match paced {
+        Some(_paced) => tokio::time::timeout(REPORTS_WRITTEN, &mut claiming)
+            .await
+            .ok(),
+        None => None,
+    };
+    let mut claimed = match early {
+        Some(claimed) => claimed?,
+        None => claiming.await?,
+    };
+    claimed.reports.drain(..chunks.min(claimed.reports.len()));
+    claimed.reports = woven(&heard, claimed.reports);
+    let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
+    let is_large =
+        bytes > LARGE_PAYLOADS || claimed::parent_count(&claimed.leases) > INLINE_PARENTS;
+    let reply = move |api: &Api| {
+        let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
+        claimed::reply(api, answer, &claimed.leases)
+    };
+    match is_large {
+        true => api.long_read(reply).await,
+        false => reply(&api),
+    }
+}
+
+async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::RenewLeases = call.body()?;
+    let mut issues = Issues::default();
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    let items = lease::renewals(&mut issues, body.leases);
+    said(api, &call, issues, worker, (items, Vec::new())).await
+}
+
+async fn complete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::CompleteLeases>(&call, &mut issues)?;
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    let items = lease::completions(&mut issues, body.leases);
+    said(api, &call, issues, worker, (items, logs)).await
+}
+
+async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::FailLeases>(&call, &mut issues)?;
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    let items = lease::failures(&mut issues, body.leases, &mut || api.draw());
+    said(api, &call, issues, worker, (items, logs)).await
+}
+
+async fn release(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::ReleaseLeases>(&call, &mut issues)?;
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    let items = lease::releases(&mut issues, body.leases, &mut || api.draw());
+    said(api, &call, issues, worker, (items, logs)).await
+}
+
+async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::ReportLeases>(&call, &mut issues)?;
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    let root = At::Root;
+    let place = root.key("leases");
+    let items = lease::report_items(&mut issues, &place, body.leases, &mut || api.draw());
+    said(api, &call, issues, worker, (items, logs)).await
+}
+
+fn body_with_logs<T: serde::de::DeserializeOwned>(
+    call: &Call,
+    issues: &mut Issues,
+) -> Result<(T, Vec<Output>), Error> {
+    let (body, added): (T, wire::ReportLogs) =
+        punctual_validate::body::read_extended(&call.request.body, "logs")?;
+    Ok((body, write::outputs(issues, added.logs)))
+}
+
+/// Puts the last chunks of the logs in front of the reports that end their leases, and returns how many they are.
+async fn put_logs_first(
+    api: &Api,
+    call: &Call,
+    (worker, logs): (&WorkerId, Vec<Output>),
+    items: &mut Vec<ReportItem>,
+) -> usize {
+    if logs.is_empty() {
+        return 0;
+    }
+    let mut chunks = Box::pin(last_logs(api, call, worker, &logs)).await;
+    let count = chunks.len();
+    chunks.append(items);
+    *items = chunks;
+    count
+}
+
+/// Takes out what is said about leases that the caller does not reach. Answers by position which items are left.
+fn heard(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
+    let resident = api.replica.resident();
+    let is_heard = |item: &ReportItem| call.rights.reaches_named(&resident, &item.lease);
+    let heard: Vec<bool> = items.iter().map(is_heard).collect();
+    let mut left = heard.iter().copied();
+    items.retain(|_| left.next().unwrap_or(true));
+    heard
+}
+
+/// Results by position of what was said; what was not heard is about nothing that is known.
+fn woven(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
+    let mut results = results.into_iter();
+    let reason = LostReason::Unknown;
+    let one = |is_heard: &bool| match is_heard {
+        true => results.next(),
+        false => Some(ReportResult::LeaseLost { reason }),
+    };
+    heard.iter().filter_map(one).collect()
+}
+
+/// Hands what a worker said to the leader, in commands of bounded size, and answers by position.
+async fn said(
+    api: Arc<Api>,
+    call: &Call,
+    issues: Issues,
+    worker: Option<WorkerId>,
+    (mut items, logs): (Vec<ReportItem>, Vec<Output>),
+) -> Result<Reply, Error> {
+    let worker = issues.finish_with(worker)?;
+    let references: Vec<LeaseRef> = items.iter().map(|item| item.lease.clone()).collect();
+    let heard = heard(&api, call, &mut items);
+    let mut results = match call.rehearsal {
+        None => Vec::with_capacity(references.len()),
+        Some(_) => {
+            Box::pin(actions::leases::rehearse_reports(
+                &api,
+                call,
+                worker.clone(),
+                std::mem::take(&mut items),
+            ))
+            .await?
+        }
+    };
+    let chunks = put_logs_first(&api, call, (&worker, logs), &mut items).await;
+    let worker = (worker, call.rights.owner());
+    let _paced = api.shares.reports.pace(call, items.len()).await?;
+    let calls = items
+        .chunks(ITEMS_MAX)
+        .map(|chunk| api.leader.report_as(worker.clone(), chunk.to_vec()));
+    let (mut drain, mut index) = (false, 0);
+    for reported in futures::future::join_all(calls).await {
+        let reported = reported?;
+        results.extend(reported.results);
+        drain |= reported.drain;
+        index = index.max(reported.index);
+    }
+    results.drain(..chunks.min(results.len()));
+    let results = woven(&heard, results);
+    let answer = wire::ReportResults {
+        results: lease::results_out(&references, &results),
+        drain,
+        server_time: Some(api.leader.now().into()),
+    };
+    Ok(Reply::json(200, &answer)?.at_index(index))
+}
+
+async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::RevokeLeases = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let place = root.key("leases");
+    issues.length(&place, body.leases.len(), &limits::BATCH_ITEMS);
+    let mut wanted = Vec::new();
+    for (i, item) in body.leases.iter().enumerate() {
+        let at = place.index(i);
+        let owner = match item.tenant.as_deref() {
+            None => Some(TenantId::default_tenant()),
+            Some(text) => tenant(&mut issues, &at.key("tenant"), text),
+        };
+        let id = execution_name(&mut issues, &at.key("execution_id"), &item.execution_id);
+        wanted.push((owner.zip(id), item.fencing_token));
+    }
+    issues.finish()?;
+    let purpose = Purpose::unkeyed(call.reason(body.reason)?);
+    let leases = {
+        let resident = api.replica.resident();
+        let mut leases = Vec::with_capacity(wanted.len());
+        for (name, token) in wanted {
+            let Some((owner, id)) = name else { continue };
+            if !call.rights.reaches_tenant(owner.as_str()) {
+                return Err(Refusal::TenantNotFound.into());
+            }
+            let tenant = tenant_no(&resident, &owner)?;
+            let live = resident.lease(tenant, &id);
+            let live = live.filter(|l| call.rights.reaches_lease(&resident, l));
+            let Some(lease) = live.filter(|l| token.is_none_or(|t| t == l.fencing_token)) else {
+                continue;
+            };
+            let lease = LeaseRef {
+                execution: id,
+                attempt: lease.attempt,
+                fencing_token: lease.fencing_token,
+            };
+            let draw = api.draw();
+            leases.push(ExpireItem {
+                tenant,
+                lease,
+                draw,
+            });
+        }
+        leases
+    };
+    let revoked = actions::leases::revoke_leases(&api, &call, &leases, &purpose).await?;
+    let answer = wire::RevokeResult {
+        revoked: revoked.count,
+    };
+    let reply = Reply::json(200, &answer)?;
+    Ok(match revoked.index {
+        0 => reply,
+        index => reply.at_index(index),
+    })
+}

@@ -1,0 +1,210 @@
+//! The endpoints of the API, and the OpenAPI document that describes them.
+//!
+//! Each module begins with its routes, and [`all`] joins them with those of the control plane. The tests in `tests` send
+//! requests through the whole API to a real state machine.
+
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
+mod audit;
+mod backup;
+mod backup_status;
+mod batches;
+mod brakes;
+mod calendars;
+mod channels;
+mod cluster;
+mod dead_letters;
+mod dev_clock;
+mod executions;
+mod explain;
+mod feed;
+mod forecast;
+mod hosts;
+mod kinds;
+mod label_index;
+mod leases;
+mod logs;
+pub mod manifest_schema;
+mod metrics;
+mod moves;
+pub mod openapi;
+mod operations;
+mod overview;
+mod pauses;
+mod queues;
+mod schedules;
+mod sso;
+mod subscriptions;
+mod system;
+mod tenant_deletion;
+mod tenants;
+mod throttles;
+mod tokens;
+mod tzdata;
+mod workers;
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+
+use punctual_api::access::Right;
+use punctual_api::actions::{Done, unexpected};
+use punctual_api::call::Call;
+use punctual_api::cursor::ListQuery;
+use punctual_api::reply::Reply;
+use punctual_api::routes::Route;
+use punctual_base::ids::Revision;
+use punctual_base::time::Timestamp;
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_validate::convert::filters::reversed;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::Instant;
+
+/// Every call.
+#[must_use]
+pub fn all() -> Vec<Route> {
+    let mut rows = needing(Right::Produce, schedules::routes());
+    rows.extend(needing(Right::Produce, executions::routes()));
+    rows.extend(needing(Right::Produce, dead_letters::routes()));
+    rows.extend(needing(Right::Produce, operations::routes()));
+    rows.extend(needing(Right::Produce, batches::routes()));
+    rows.extend(needing(Right::Operate, hosts::routes()));
+    rows.extend(punctual_control::routes());
+    rows.extend(explain::routes());
+    rows.extend(needing(Right::Operate, calendars::routes()));
+    rows.extend(needing(Right::Operate, channels::routes()));
+    rows.extend(needing(Right::Operate, subscriptions::routes()));
+    rows.extend(tzdata::routes());
+    rows.push(forecast::route());
+    rows.extend(needing(Right::Operate, queues::routes()));
+    rows.extend(needing(Right::Operate, kinds::routes()));
+    rows.extend(needing(Right::Operate, throttles::routes()));
+    rows.extend(needing(Right::Operate, brakes::routes()));
+    rows.extend(needing(Right::Operate, tenants::routes()));
+    rows.extend(needing(Right::Operate, label_index::routes()));
+    rows.push(tenant_deletion::route());
+    rows.extend(needing(Right::Work, leases::routes()));
+    rows.extend(logs::routes());
+    rows.extend(needing(Right::Operate, workers::routes()));
+    rows.extend(audit::routes());
+    rows.extend(feed::routes());
+    rows.extend(tokens::routes());
+    rows.extend(sso::routes());
+    rows.push(overview::route());
+    rows.extend(cluster::routes());
+    rows.extend(backup::routes());
+    rows.push(backup_status::route());
+    rows.extend(system::routes());
+    rows.into_iter().map(punctual_control::with_force).collect()
+}
+
+/// The rows of one area, with what those ask that say nothing themselves.
+fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
+    for row in &mut rows {
+        row.needs = row.needs.or(Some(right));
+    }
+    rows
+}
+
+/// For a repeat: the definition that it asks for, and the revision that it was answered with. With those of now, a client
+/// would take somebody else's change for its own, and overwrite it.
+fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
+    match done.outcome {
+        Outcome::Written { revision, .. } if done.is_replayed => Some((asked, revision)),
+        _ => None,
+    }
+}
+
+/// The answer to a write.
+fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Reply, Error> {
+    let (Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = done.outcome
+    else {
+        return Err(unexpected(&done.outcome));
+    };
+    let status = match written {
+        Written::Created => 201,
+        _ => 200,
+    };
+    let revision = first_written(done, ()).map_or(shown.1, |((), first)| first);
+    Ok(Reply::json(status, &shown.0)?
+        .etag(revision)
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
+}
+
+/// The answer to a deletion.
+fn deleted_reply(done: &Done) -> Reply {
+    Reply::empty()
+        .at_index(done.index)
+        .outcome(Written::Deleted)
+        .replayed(done.is_replayed)
+}
+
+/// Reads a filter that is an instant.
+fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Error> {
+    let read = |text: &str| {
+        text.parse::<Instant>()
+            .map(|i| i.0.logged())
+            .map_err(|detail| Error::parameter(format!("query:{name}"), detail))
+    };
+    query.filter(name).map(read).transpose()
+}
+
+/// Reads two filters that are the ends of a range of time.
+fn range_filter(
+    query: &ListQuery,
+    from: &str,
+    to: &str,
+) -> Result<(Option<Timestamp>, Option<Timestamp>), Error> {
+    let range = (instant_filter(query, from)?, instant_filter(query, to)?);
+    match reversed(range.0, range.1) {
+        Some(detail) => Err(Error::parameter(format!("query:{from}"), detail)),
+        None => Ok(range),
+    }
+}
+
+/// Reads a filter that is one of some words, or several of them separated by commas.
+fn words<T>(
+    query: &ListQuery,
+    name: &str,
+    known: &str,
+    read: impl Fn(&str) -> Option<T>,
+) -> Result<Option<Vec<T>>, Error> {
+    let Some(text) = query.filter(name) else {
+        return Ok(None);
+    };
+    let words = text.split(',').map(|word| {
+        read(word).ok_or_else(|| {
+            Error::parameter(
+                format!("query:{name}"),
+                format!("{word:?} is not one of {known}"),
+            )
+        })
+    });
+    words.collect::<Result<Vec<_>, _>>().map(Some)
+}
+
+/// For `If-None-Match: *`: what exists is a failed precondition, not a conflict.
+fn precondition(call: &Call, error: Error) -> Error {
+    let asked = call.request.header("if-none-match").ok().flatten();
+    match error.code {
+        Code::AlreadyExists if asked.is_some() => Error {
+            code: Code::RevisionMismatch,
+            ..error
+        },
+        _ => error,
+    }
+}

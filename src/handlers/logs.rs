@@ -1,0 +1,285 @@
+//! Endpoints for the logs of jobs: append, page, stream, download, and a queue's limit.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc::{Sender, channel};
+
+use punctual_api::access::Right;
+use punctual_api::actions::{self, unexpected};
+use punctual_api::call::Call;
+use punctual_api::logs::read::LogReader;
+use punctual_api::logs::write::{self, append_logs};
+use punctual_api::offload::Caller;
+use punctual_api::reply::{Pieces, Reply};
+use punctual_api::routes::{Route, Waits, handler};
+use punctual_api::{Api, leases as lease};
+use punctual_model::command::admin::AdminCommand;
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::log::PutLogLimit;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_wire::{self as wire, limits};
+
+const STREAM: &str = "text/event-stream";
+const BYTES: &str = "application/octet-stream";
+const LIMIT: &str = "/v1/queues/{queue}/log-limit";
+/// Longest silence of a stream; well below the read timeouts of proxies.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// How long a response waits for a client that reads nothing.
+const UNREAD: Duration = Duration::from_secs(30);
+
+type Sink = Sender<io::Result<Bytes>>;
+
+pub(super) fn routes() -> Vec<Route> {
+    let mut rows = reads();
+    rows.extend([
+        Route::new("POST", "/v1/leases:log", "appendLogs", handler!(append))
+            .says(
+                "leases",
+                "Appends output to the logs of running jobs. It does not renew their leases.",
+            )
+            .asks_leader()
+            .narrows()
+            .needs(Right::Work)
+            .takes::<wire::AppendLogs>()
+            .gives::<wire::AppendLogsResult>(200, "A result for each item, in order."),
+        Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit))
+            .says(
+                "queues",
+                "Reads how much of each attempt's log a queue keeps.",
+            )
+            .reads()
+            .narrows()
+            .gives::<wire::LogLimit>(200, "The limit.")
+            .refuses(&[Code::QueueNotFound]),
+        Route::new("PUT", LIMIT, "putLogLimit", handler!(put_limit))
+            .says(
+                "queues",
+                "Sets how much of each attempt's log a queue keeps; `{}` restores the default.",
+            )
+            .writes()
+            .needs(Right::Operate)
+            .takes::<wire::LogLimit>()
+            .gives::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[Code::QueueNotFound]),
+    ]);
+    rows
+}
+
+fn reads() -> Vec<Route> {
+    const ATTEMPT: &str = "An attempt number, or `all`. By default the log starts at the latest attempt and continues with later ones.";
+    let read = |pattern, id, handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("executions", summary)
+            .reads()
+            .param("attempt", "string", ATTEMPT)
+            .param(
+                "cursor",
+                "string",
+                "The `next_cursor` of the previous page. Send the same `attempt` as before.",
+            )
+            .param(
+                "tail_bytes",
+                "integer",
+                "Without a cursor: start this many bytes before the end.",
+            )
+            .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound])
+    };
+    let pages = read(
+        "/v1/tenants/{tenant}/executions/{execution}/logs",
+        "getExecutionLogs",
+        handler!(page),
+        "Reads a page of an execution's log, or waits for more. The token must be able to see payloads.",
+    )
+    .param("wait_ms", "integer", "How long to wait for output.")
+    .gives::<wire::LogPage>(200, "The output, if any, and the cursor for the next request.");
+    vec![
+        Route { waits: Waits::Asked, ..pages },
+        read(
+            "/v1/tenants/{tenant}/executions/{execution}/logs:stream",
+            "streamExecutionLogs",
+            handler!(stream),
+            "Streams an execution's log as server-sent events until it is finished. `Last-Event-ID` overrides `cursor`.",
+        )
+        .gives_bare(200, "The `data` of each message is a `LogPage`.", STREAM),
+        read(
+            "/v1/tenants/{tenant}/executions/{execution}/logs:download",
+            "downloadExecutionLogs",
+            handler!(download),
+            "Downloads an execution's log so far.",
+        )
+        .gives_bare(200, "The bytes that the job wrote, unfiltered, with a marker line for each gap.", BYTES),
+    ]
+}
+
+async fn append(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::AppendLogs = call.body()?;
+    let mut issues = Issues::default();
+    let worker = lease::required_worker(&mut issues, &body.worker_id);
+    issues.length(&At::Root.key("logs"), body.logs.len(), &limits::BATCH_ITEMS);
+    let outputs = write::outputs(&mut issues, body.logs);
+    let worker = issues.finish_with(worker)?;
+    Reply::json(200, &append_logs(&api, &call, &worker, &outputs).await?)
+}
+
+async fn get_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (queue, state) = (call.queue()?, api.state(&call));
+    let row = state
+        .queue_numbers
+        .get(&queue)
+        .and_then(|no| state.queues.get(no));
+    let mut limit = wire::LogLimit::default();
+    limit.max_bytes = row.ok_or(Refusal::QueueNotFound)?.log_max_bytes;
+    Reply::json(200, &limit)
+}
+
+async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::LogLimit = call.body()?;
+    let queue = call.queue()?;
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let max_bytes = body
+        .max_bytes
+        .map(|max| issues.number(&root.key("max_bytes"), max, &limits::LOG_BYTES));
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let object = format!("queue {queue}");
+    let command = AdminCommand::PutLogLimit(PutLogLimit { queue, max_bytes });
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
+    let Outcome::Written { written, .. } = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    Ok(Reply::json(200, &body)?
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
+}
+
+async fn page(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let wait = call.wait()?.to_duration();
+    let mut _slot = None;
+    if !wait.is_zero() {
+        _slot = Some(api.logs.readers.take(call.rights.share.as_ref())?);
+        // A request that waits is forwarded to the leader, and has passed no barrier.
+        api.consensus.read_barrier().await?;
+    }
+    let page = LogReader::open(api, call)?.page(wait).await?;
+    Ok(Reply::json(200, &page)?.with("cache-control", "no-store"))
+}
+
+/// A response whose body `send` writes in a task of its own.
+fn streamed<F>(
+    api: &Arc<Api>,
+    call: Call,
+    media: &str,
+    send: impl FnOnce(LogReader, Sink) -> F,
+) -> Result<Reply, Error>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let is_head = call.request.method == "HEAD";
+    let slot = api.logs.readers.take(call.rights.share.as_ref())?;
+    let reader = LogReader::open(Arc::clone(api), call)?;
+    if is_head {
+        return Ok(Reply::raw(200, media, Bytes::new()));
+    }
+    let (sink, source) = channel(1);
+    let (node, sending) = (Arc::clone(api), send(reader, sink.clone()));
+    let task = async move {
+        let _until_done = slot;
+        tokio::select! {
+            biased;
+            () = sink.closed() => {}
+            // An error, so that a download that was cut short does not look complete.
+            () = node.stop_begun() => abort(&sink, "the node is stopping").await,
+            () = sending => {}
+        }
+    };
+    let _ends_by_itself = api
+        .runtime
+        .spawn("log", Box::pin(Caller::current().pays_for(task)));
+    Ok(Reply::pieces(media, Pieces::new(None, source))
+        .with("cache-control", "no-store")
+        .with("x-accel-buffering", "no"))
+}
+
+async fn abort(sink: &Sink, reason: &str) {
+    let _unread = sink
+        .send_timeout(Err(io::Error::other(reason.to_owned())), UNREAD)
+        .await;
+}
+
+async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (node, request_id) = (Arc::clone(&api), call.request.request_id.clone());
+    streamed(&api, call, STREAM, |reader, sink| async move {
+        if let Err(error) = send_events(&node, reader, &sink).await {
+            let problem = serde_json::to_string(&error.to_wire(&request_id)).unwrap_or_default();
+            let last = format!("event: problem\ndata: {problem}\n\n");
+            let _unread = sink.send_timeout(Ok(last.into()), UNREAD).await;
+        }
+    })
+}
+
+async fn send_events(api: &Api, mut reader: LogReader, sink: &Sink) -> Result<(), Error> {
+    let (mut wait, mut was_cut_off) = (Duration::ZERO, false);
+    loop {
+        let page = reader.page(wait).await?;
+        let is_quiet = page.entries.is_empty() && !page.finished;
+        let mut text = format!("id: {}\n", page.next_cursor);
+        if !is_quiet {
+            let data = serde_json::to_string(&page).map_err(|error| unwritable(&error))?;
+            text += &format!("data: {data}\n");
+        }
+        text.push('\n');
+        if sink.send_timeout(Ok(text.into()), UNREAD).await.is_err() || page.finished {
+            return Ok(());
+        }
+        // A node that is cut off must not pass for a quiet job. One failure may be just an election.
+        was_cut_off = match is_quiet {
+            true => match api.consensus.read_barrier().await {
+                Err(error) if was_cut_off => return Err(error.into()),
+                barrier => barrier.is_err(),
+            },
+            false => false,
+        };
+        wait = HEARTBEAT;
+    }
+}
+
+async fn download(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    // Used only after the reader has validated the id.
+    let disposition = format!("attachment; filename=\"{}.log\"", call.part("execution"));
+    let reply = streamed(&api, call, BYTES, |reader, sink| async move {
+        if let Err(error) = send_bytes(reader, &sink).await {
+            abort(&sink, &error.detail).await;
+        }
+    })?;
+    Ok(reply.with("content-disposition", disposition))
+}
+
+async fn send_bytes(mut reader: LogReader, sink: &Sink) -> Result<(), Error> {
+    let (mut attempt, mut is_line_open) = (None, false);
+    while let Some(part) = reader.raw().await? {
+        let mut bytes = Vec::new();
+        for (span, segment) in part.segments {
+            let is_new = attempt
+                .replace(span.attempt)
+                .is_some_and(|last| last != span.attempt);
+            let heading = is_new.then(|| format!("[punctual: attempt {}]", span.attempt));
+            let marker = (segment.dropped > 0).then(|| wire::LogEntry::marker_for(segment.dropped));
+            for line in heading.into_iter().chain(marker) {
+                bytes.extend(std::mem::take(&mut is_line_open).then_some(b'\n'));
+                bytes.extend_from_slice(line.as_bytes());
+                bytes.push(b'\n');
+            }
+            is_line_open = segment.bytes.last().is_some_and(|last| *last != b'\n');
+            bytes.extend(segment.bytes);
+        }
+        if sink.send_timeout(Ok(bytes.into()), UNREAD).await.is_err() {
+            return Err(Error::new(Code::Internal, "the client stopped reading"));
+        }
+    }
+    Ok(())
+}

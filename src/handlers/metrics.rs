@@ -1,0 +1,211 @@
+//! Builds the text of `/metrics` from the counters, Raft, the clocks, the disk and the replicated state.
+
+pub(crate) mod aliases;
+mod backlog;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::backup_status::backup_status;
+use punctual_api::Api;
+use punctual_api::metrics::{NodeMetric, text_of};
+use punctual_api::reads::backlog;
+use punctual_base::fault::Fault;
+use punctual_base::ids::QueueNo;
+use punctual_base::width;
+use punctual_control::metrics::control_figures;
+use punctual_leader::clock::age;
+use punctual_leader::ends::{OTHER, QUEUES_MAX};
+use punctual_leader::metric::{Figure, Value};
+use punctual_model::brake::{BrakeScope, BrakeState};
+use punctual_model::queue::Queue;
+use punctual_raft::Role;
+use punctual_state::reader::lists::{Listing, Size};
+use punctual_validate::problem::Error;
+
+/// Ready lines (one a queue and tenant) whose oldest execution is looked up, a few seeks each.
+const LINES_READ: usize = 2_000;
+/// Schedules with a series of their own.
+const SCHEDULES_MAX: usize = 500;
+
+fn seconds(millis: i64) -> f64 {
+    let long = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
+    if millis < 0 { -long } else { long }
+}
+
+/// The text of `/metrics`. Reads the heads of the ready lines: away from the async threads, please.
+///
+/// # Errors
+/// Any fault of reading.
+pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
+    let mut all = api.metrics.list();
+    all.push(NodeMetric::Denied.figure(&[], Value::Whole(api.access.denied())));
+    let backup = backup_status(api);
+    let is_failing = backup.error.is_some();
+    all.push(NodeMetric::BackupFailing.figure(&[], Value::Whole(is_failing.into())));
+    all.extend(
+        backup
+            .age_ms
+            .map(|ms| NodeMetric::BackupAge.figure(&[], Value::seconds(ms))),
+    );
+    all.extend(api.leader.figures());
+    raft_figures(api, &mut all);
+    clock_figures(api, &mut all);
+    total_figures(api, &mut all);
+    queue_figures(api, &mut all)?;
+    schedule_figures(api, &mut all)?;
+    control_figures(api, &mut all)?;
+    all.extend(aliases::of(&all));
+    text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
+}
+
+fn raft_figures(api: &Api, all: &mut Vec<Figure>) {
+    let status = api.consensus.status();
+    let index = |index: Option<u64>| index.unwrap_or(0);
+    let is_running = status.running && status.role != Role::Stopped;
+    for (metric, value) in [
+        (NodeMetric::Term, status.term),
+        (NodeMetric::IsLeader, status.is_leader().into()),
+        (NodeMetric::HasLeader, status.leader.is_some().into()),
+        (NodeMetric::Running, is_running.into()),
+        (NodeMetric::LastLog, index(status.last_log)),
+        (NodeMetric::Committed, index(status.committed)),
+        (NodeMetric::Applied, index(status.applied)),
+        (NodeMetric::Snapshot, index(status.snapshot)),
+        (NodeMetric::LogBytes, status.log_bytes),
+    ] {
+        all.push(metric.figure(&[], Value::Whole(value)));
+    }
+    all.push(NodeMetric::Build.figure(&[api.config.version], Value::Whole(1)));
+    let ack = Value::seconds(status.quorum_ack_age_ms.unwrap_or(0));
+    all.push(NodeMetric::QuorumAckAge.figure(&[], ack));
+    if let Some(age) = status.snapshot_age_ms {
+        all.push(NodeMetric::SnapshotAge.figure(&[], Value::seconds(age)));
+    }
+    if let Some(free) = (api.free_bytes)() {
+        all.push(NodeMetric::FreeBytes.figure(&[], Value::Whole(free)));
+    }
+    let last = index(status.last_log);
+    for (node, held) in &status.replicated {
+        let lag = Value::Whole(last.saturating_sub(index(*held)));
+        all.push(NodeMetric::MemberLag.figure(&[&node.to_string()], lag));
+    }
+}
+
+fn clock_figures(api: &Api, all: &mut Vec<Figure>) {
+    let clock = api.runtime.clock();
+    let (wall, now) = (clock.wall(), clock.monotonic());
+    for peer in api.consensus.peer_clocks() {
+        let value = Value::Real(seconds(peer.ahead_ms(wall, now)));
+        all.push(NodeMetric::ClockAhead.figure(&[&peer.node.to_string()], value));
+        if let Some(differs) = peer.differs {
+            let value = Value::Whole(differs.into());
+            all.push(NodeMetric::StateDiffers.figure(&[&peer.node.to_string()], value));
+        }
+    }
+    if let Some(ends_at) = (api.certificate_expiry)() {
+        let left = Value::Real(seconds(ends_at.millis() - wall.millis()));
+        all.push(NodeMetric::CertificateLeft.figure(&[], left));
+    }
+    let age = age(api.replica.resident().applied.now.shown(), wall);
+    all.push(NodeMetric::LogTimeAge.figure(&[], Value::seconds(age.0)));
+}
+
+fn total_figures(api: &Api, all: &mut Vec<Figure>) {
+    let resident = api.replica.resident();
+    for noun in BrakeScope::NOUNS {
+        for state in BrakeState::ALL {
+            let brakes = resident.brakes.values();
+            let count = brakes
+                .filter(|row| row.scope.noun() == noun && row.state() == *state)
+                .count();
+            all.push(
+                NodeMetric::Brakes
+                    .figure(&[noun, state.as_str()], Value::Whole(width::to_u64(count))),
+            );
+        }
+    }
+    let schedules = resident.usage.values().map(|u| u.schedules);
+    for (metric, value) in [
+        (NodeMetric::Tenants, width::to_u64(resident.tenants.len())),
+        (
+            NodeMetric::Schedules,
+            schedules.fold(0, u64::saturating_add),
+        ),
+        (NodeMetric::Leases, width::to_u64(resident.leases.len())),
+    ] {
+        all.push(metric.figure(&[], Value::Whole(value)));
+    }
+}
+
+fn schedule_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Fault> {
+    let listing = Listing::of(&api.replica);
+    let resident = api.replica.resident();
+    let mut tenants = resident.tenant_numbers.clone();
+    tenants.retain(|_, no| resident.usage.get(no).is_some_and(|u| u.schedules > 0));
+    drop(resident);
+    let mut room = SCHEDULES_MAX;
+    for (tenant, no) in tenants {
+        if room == 0 {
+            break;
+        }
+        for (row, status) in listing
+            .schedules((no, ""), None, Size::of(room), |_, _| true)?
+            .items
+        {
+            let at = Value::Real(seconds(
+                status.succeeded_at.map_or(0, |at| at.shown().millis()),
+            ));
+            all.push(NodeMetric::LastSuccess.figure(&[tenant.as_str(), row.id.as_str()], at));
+            room = room.saturating_sub(1);
+        }
+    }
+    Ok(())
+}
+
+/// Open executions and the age of the oldest ready one, by queue; beyond the first [`QUEUES_MAX`] together.
+fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
+    let queues: Vec<(QueueNo, String)> = {
+        let resident = api.replica.resident();
+        let named = |(no, row): (&QueueNo, &Queue)| (*no, row.id.to_string());
+        resident.queues.iter().map(named).collect()
+    };
+    let now = api.leader.now();
+    let mut open: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    let mut waits: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut backlogs: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut lines = 0;
+    for (place, (no, name)) in queues.iter().enumerate() {
+        let name = if place < QUEUES_MAX { name } else { OTHER };
+        // One reader a queue: apply waits while it lives.
+        let reader = api.replica.read();
+        let depth = backlog(&reader, *no);
+        for (state, count) in [
+            ("waiting", depth.waiting),
+            ("ready", depth.ready),
+            ("parked", depth.parked),
+            ("leased", depth.leased),
+            ("backing_off", depth.backing_off),
+        ] {
+            *open.entry((name, state)).or_default() += count;
+        }
+        *backlogs.entry(name).or_default() += backlog::slots_wanted(&reader, *no, now);
+        lines += reader.lines_of(*no).filter(|(_, c)| c.ready > 0).count();
+        let oldest = match depth.ready > 0 && lines <= LINES_READ {
+            true => reader.oldest_ready(*no)?,
+            false => None,
+        };
+        let wait = waits.entry(name).or_default();
+        *wait = oldest.map_or(0, |at| now.since(at).0).max(*wait);
+    }
+    for ((queue, state), count) in open {
+        all.push(NodeMetric::Executions.figure(&[queue, state], Value::Whole(count)));
+    }
+    for (queue, count) in backlogs {
+        all.push(NodeMetric::Backlog.figure(&[queue], Value::Whole(count)));
+    }
+    for (queue, ms) in waits {
+        all.push(NodeMetric::OldestReady.figure(&[queue], Value::seconds(ms)));
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! The names that some metrics had in the first release, so that dashboards and alerts written then keep working.
+//!
+//! Callers: `metrics::node`. Each alias is derived from the series that replaced it.
+
+use punctual_api::metrics::NodeMetric;
+use punctual_leader::figures::LeaderMetric;
+use punctual_leader::metric::{Figure, Value};
+
+punctual_leader::metrics! {
+    /// Metrics under their former names.
+    AliasMetric {
+        QuorumAckAge: Gauge "raft_quorum_ack_age_milliseconds" Count []
+            "Deprecated: `punctual_raft_quorum_ack_age_seconds` in milliseconds.";
+        ClockAhead: Gauge "peer_clock_ahead_milliseconds" Count ["node"]
+            "Deprecated: `punctual_peer_clock_ahead_seconds` in milliseconds.";
+        LogTimeAge: Gauge "log_time_age_milliseconds" Count []
+            "Deprecated: `punctual_log_time_age_seconds` in milliseconds.";
+        ClockBehind: Gauge "leader_clock_behind_ms" Count []
+            "Deprecated: `punctual_leader_clock_behind_seconds` in milliseconds.";
+        Expired: Counter "leases_expired_total" Count []
+            "Deprecated: the sum of `punctual_attempts_ended_total` with outcome `lease_expired`.";
+        Undelivered: Counter "leases_undelivered_total" Count []
+            "Deprecated: the sum of `punctual_attempts_ended_total` with outcome `undelivered`.";
+    }
+}
+
+/// The aliases of those of `figures` that have one.
+pub(crate) fn of(figures: &[Figure]) -> Vec<Figure> {
+    let named = |name: &'static str| figures.iter().filter(move |it| it.metric.name == name);
+    let mut all = Vec::new();
+    for (alias, present) in [
+        (AliasMetric::QuorumAckAge, NodeMetric::QuorumAckAge.metric()),
+        (AliasMetric::ClockAhead, NodeMetric::ClockAhead.metric()),
+        (AliasMetric::LogTimeAge, NodeMetric::LogTimeAge.metric()),
+        (AliasMetric::ClockBehind, LeaderMetric::ClockBehind.metric()),
+    ] {
+        all.extend(named(present.name).filter_map(|figure| {
+            Some(Figure {
+                metric: alias.metric(),
+                labels: figure.labels.clone(),
+                value: Value::Real((figure.value.number()? * 1_000.0).round()),
+            })
+        }));
+    }
+    for (alias, outcome) in [
+        (AliasMetric::Expired, "lease_expired"),
+        (AliasMetric::Undelivered, "undelivered"),
+    ] {
+        let counts = named(LeaderMetric::AttemptsEnded.metric().name).filter_map(|figure| {
+            match (figure.labels.as_slice(), &figure.value) {
+                ([_queue, of], Value::Whole(count)) if of == outcome => Some(*count),
+                _ => None,
+            }
+        });
+        all.push(alias.figure(&[], Value::Whole(counts.fold(0, u64::saturating_add))));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aliases_have_the_old_units_and_no_new_labels() {
+        let ended = |labels, count| LeaderMetric::AttemptsEnded.figure(labels, Value::Whole(count));
+        let figures = [
+            NodeMetric::ClockAhead.figure(&["2"], Value::Real(-0.25)),
+            NodeMetric::LogTimeAge.figure(&[], Value::seconds(1_001)),
+            ended(&["a", "lease_expired"], 2),
+            ended(&["b", "lease_expired"], 3),
+            ended(&["lease_expired", "failed"], 7),
+        ];
+        let shown = |it: &Figure| {
+            format!(
+                "{}{:?} {}",
+                it.metric.name,
+                it.labels,
+                it.value.number().unwrap()
+            )
+        };
+        assert_eq!(
+            of(&figures).iter().map(shown).collect::<Vec<_>>(),
+            [
+                r#"peer_clock_ahead_milliseconds["2"] -250"#,
+                "log_time_age_milliseconds[] 1001",
+                "leases_expired_total[] 5",
+                "leases_undelivered_total[] 0",
+            ]
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! What a change of a calendar or of zone data would move.
+//!
+//! Callers: the dry runs of `calendars` and `tzdata`. Invariant: one answer is bounded in schedules and in time, and says
+//! where the next one begins.
+
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::call::Call;
+use punctual_api::cursor::ListQuery;
+use punctual_base::ids::{TenantId, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::almanac::Almanac;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::reader::lists::{Listing, Size};
+use punctual_validate::problem::Error;
+use punctual_wire::{self as wire, limits};
+
+/// The parameter by which a dry run goes on.
+pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` from the previous response.";
+/// Schedules between two looks at the clock.
+const PAGE: usize = 100;
+
+/// Where a dry run begins. Whoever pages through one must not write by forgetting `dry_run`.
+pub(super) fn query(call: &Call) -> Result<ListQuery, Error> {
+    if call.rehearsal.is_none() && call.param("cursor")?.is_some() {
+        return Err(Error::parameter(
+            "query:cursor",
+            "is valid only with dry_run=true",
+        ));
+    }
+    ListQuery::of(call)
+}
+
+/// Compares the state with the copy of a dry run, for one tenant or for all. `None`: the call is no dry run.
+pub(super) async fn of_dry_run(
+    api: &Arc<Api>,
+    call: &Call,
+    query: ListQuery,
+    only: Option<TenantId>,
+) -> Result<Option<wire::Moves>, Error> {
+    let Some(copy) = call.rehearsal.clone() else {
+        return Ok(None);
+    };
+    let found = api.long_read(move |api| {
+        let (listing, now) = (Listing::of(&api.replica), api.leader.now().shown());
+        let real = Arc::clone(&api.replica.resident().almanac);
+        let (copy, clock) = (copy.read(), api.runtime.clock());
+        let position = query
+            .position
+            .as_deref()
+            .and_then(<[u8]>::split_first_chunk);
+        let first = TenantNo(position.map_or(0, |(no, _)| u32::from_be_bytes(*no)));
+        let size = Size {
+            examined: PAGE,
+            ..Size::of(PAGE)
+        };
+        let (mut moves, mut left) = (
+            wire::Moves::default(),
+            limits::MOVES_EXAMINED.longest() / PAGE,
+        );
+        let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
+        let tenants = copy.tenants.range(first..);
+        for (no, tenant) in tenants.filter(|(_, row)| only.as_ref().is_none_or(|id| *id == row.id))
+        {
+            let mut next = Some(
+                position
+                    .filter(|_| *no == first)
+                    .map_or(Vec::new(), |(_, name)| name.to_vec()),
+            );
+            while let Some(after) = next {
+                if left == 0 || clock.monotonic().0 > deadline {
+                    moves.next_cursor =
+                        query.next(Some([no.0.to_be_bytes().as_slice(), &after].concat()));
+                    return Ok(moves);
+                }
+                let page = listing.schedules((*no, ""), Some(&after), size, has_more)?;
+                let moved = page.items.iter().filter_map(|(row, _)| {
+                    moved(api, [&real, &copy.almanac], &tenant.id, row, now)
+                });
+                moves.items.extend(moved);
+                (next, left) = (page.next, left - 1);
+            }
+        }
+        Ok(moves)
+    });
+    found.await.map(Some)
+}
+
+fn has_more(row: &Schedule, status: &ScheduleStatus) -> bool {
+    row.spec
+        .rule
+        .max_occurrences
+        .is_none_or(|max| status.created_count < max)
+}
+
+fn moved(
+    api: &Api,
+    almanacs: [&Almanac; 2],
+    tenant: &TenantId,
+    row: &Schedule,
+    now: Timestamp,
+) -> Option<wire::Move> {
+    let [real, copy] = almanacs.map(|almanac| (almanac, almanac.basis(row.tenant, &row.spec.rule)));
+    if real.1 == copy.1 {
+        return None;
+    }
+    let [former, new] =
+        [real, copy].map(|(almanac, basis)| api.compiler.stored(almanac, tenant, row, basis).ok());
+    let until = now.plus(Millis(limits::MOVES_AHEAD_MS.max));
+    let [before, after] = former?
+        .first_difference(&new?, now, until)?
+        .map(|at| at.map(wire::Instant));
+    Some(wire::Move {
+        tenant: tenant.to_string(),
+        schedule_id: row.id.to_string(),
+        before,
+        after,
+    })
+}

@@ -1,0 +1,395 @@
+//! The OpenAPI 3.1 document, generated from the table of calls and the types of `wire`.
+//!
+//! Callers: `Api::new`, once. Invariant: what the router knows is in the document, because both read the same rows.
+
+mod extended;
+pub(crate) mod fields;
+mod schemas;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use utoipa::ToSchema as _;
+use utoipa::openapi::path::{
+    HttpMethod, OperationBuilder, Parameter, ParameterBuilder, ParameterIn, PathItem, PathsBuilder,
+};
+use utoipa::openapi::request_body::RequestBodyBuilder;
+use utoipa::openapi::response::ResponseBuilder;
+use utoipa::openapi::schema::{ArrayBuilder, ObjectBuilder, SchemaFormat, SchemaType, Type};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::server::ServerBuilder;
+use utoipa::openapi::{
+    ComponentsBuilder, ContentBuilder, InfoBuilder, KnownFormat, OpenApiBuilder, Ref, RefOr,
+    Required, Schema,
+};
+
+use crate::openapi::schemas::Uses;
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::reply::PROBLEM;
+use punctual_api::routes::{Access, Param, Route, Routes, SchemaUse};
+use punctual_validate::defaults;
+use punctual_validate::problem::Code;
+use punctual_wire::Problem;
+
+const ABOUT: &str = "Requests and responses are UTF-8 JSON with snake_case names. Unknown request fields are rejected with their \
+ location; clients must ignore unknown response fields. In a request, `null` or a missing field means the default. Timestamps are \
+ RFC 3339: requests can use any offset, and responses use UTC with milliseconds. Durations are text such as `1h30m`; integer \
+ fields in milliseconds end in `_ms`. Errors are RFC 9457 problems with a `code` from the fixed list below. Any node accepts any \
+ request.";
+
+/// Name of the security scheme.
+const BEARER: &str = "bearer";
+
+fn bearer() -> SecurityRequirement {
+    SecurityRequirement::new(BEARER, std::iter::empty::<String>())
+}
+
+/// The document as JSON.
+#[must_use]
+pub fn document(routes: &Routes, version: &str) -> String {
+    let mut schemas = BTreeMap::new();
+    let mut paths: BTreeMap<&str, PathItem> = BTreeMap::new();
+    add_schema::<Problem>(&mut schemas);
+    // Only a manifest holds one.
+    add_schema::<punctual_wire::ProviderSpec>(&mut schemas);
+    for route in routes.iter() {
+        for used in uses(route) {
+            let mut found = Vec::new();
+            (used.collect)(&mut found);
+            schemas.extend(found);
+        }
+        let operation = operation(route);
+        let item = paths.entry(route.pattern).or_default();
+        let slot = match method(route.method) {
+            HttpMethod::Get => &mut item.get,
+            HttpMethod::Put => &mut item.put,
+            HttpMethod::Delete => &mut item.delete,
+            HttpMethod::Patch => &mut item.patch,
+            _ => &mut item.post,
+        };
+        *slot = Some(operation);
+    }
+    let mut builder = PathsBuilder::new();
+    for (path, item) in paths {
+        builder = builder.path(path, item);
+    }
+    let components = schemas
+        .into_iter()
+        .fold(ComponentsBuilder::new(), |c, (name, schema)| {
+            c.schema(name, schema)
+        })
+        .security_scheme(
+            BEARER,
+            SecurityScheme::Http(
+                HttpBuilder::new()
+                    .scheme(HttpAuthScheme::Bearer)
+                    .description(Some("An API token: `Authorization: Bearer punctual_…`."))
+                    .build(),
+            ),
+        )
+        .build();
+    let info = InfoBuilder::new()
+        .title("Punctual")
+        .version(version)
+        .description(Some(ABOUT))
+        .build();
+    let server = ServerBuilder::new()
+        .url("/")
+        .description(Some("The node that served this document."))
+        .build();
+    let document = OpenApiBuilder::new()
+        .info(info)
+        .servers(Some([server]))
+        // The second: a node in development, or one with insecure_no_auth, asks nobody.
+        .security(Some([bearer(), SecurityRequirement::default()]))
+        .paths(builder.build())
+        .components(Some(components))
+        .build();
+    finished(&document, &schema_uses(routes))
+}
+
+/// Settles the schemas and adds the list of problem codes, for the docs page and for generators of clients.
+fn finished(document: &utoipa::openapi::OpenApi, uses: &Uses) -> String {
+    let mut value = serde_json::to_value(document).unwrap_or_default();
+    if let Some(all) = value.pointer_mut("/components/schemas")
+        && let Some(all) = all.as_object_mut()
+    {
+        schemas::settle(all, uses);
+    }
+    let codes: Vec<serde_json::Value> = Code::ALL
+        .iter()
+        .map(|code| {
+            serde_json::json!({
+                "code": code.as_str(), "status": code.status(), "title": code.title(),
+                "retryable": code.retryable(),
+            })
+        })
+        .collect();
+    if let Some(map) = value.as_object_mut() {
+        map.insert("x-problem-codes".to_owned(), codes.into());
+    }
+    value.to_string()
+}
+
+fn schema_uses(routes: &Routes) -> Uses {
+    let mut uses = Uses::default();
+    uses.answered.insert(Problem::name().into_owned());
+    uses.sent
+        .insert(punctual_wire::ProviderSpec::name().into_owned());
+    for route in routes.iter() {
+        let answers = route
+            .answers
+            .iter()
+            .filter_map(|(_, _, used)| used.as_ref());
+        uses.answered.extend(answers.map(|used| used.name.clone()));
+        uses.sent.extend(body_name(route));
+        if let Some((used, _)) = route.body.as_ref().filter(|_| route.method == "PATCH") {
+            uses.patched.insert(used.name.clone());
+        }
+    }
+    uses
+}
+
+/// Name of the schema of a route's body.
+fn body_name(route: &Route) -> Option<String> {
+    let (used, _) = route.body.as_ref()?;
+    Some(match route.method {
+        "PATCH" => schemas::patch_of(&used.name),
+        _ => used.name.clone(),
+    })
+}
+
+fn add_schema<T: utoipa::ToSchema>(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
+    schemas.insert(T::name().into_owned(), T::schema());
+    let mut found = Vec::new();
+    T::schemas(&mut found);
+    schemas.extend(found);
+}
+
+fn uses(route: &Route) -> impl Iterator<Item = &SchemaUse> {
+    let body = route.body.iter().map(|(used, _)| used);
+    body.chain(
+        route
+            .answers
+            .iter()
+            .filter_map(|(_, _, used)| used.as_ref()),
+    )
+}
+
+fn method(name: &str) -> HttpMethod {
+    match name {
+        "PUT" => HttpMethod::Put,
+        "POST" => HttpMethod::Post,
+        "DELETE" => HttpMethod::Delete,
+        "PATCH" => HttpMethod::Patch,
+        _ => HttpMethod::Get,
+    }
+}
+
+fn operation(route: &Route) -> utoipa::openapi::path::Operation {
+    let mut builder = OperationBuilder::new()
+        .operation_id(Some(route.id))
+        .tag(route.tag)
+        .summary(Some(route.summary))
+        .description(Some(description(route)));
+    if route.right() == Right::Open {
+        builder = builder.security(SecurityRequirement::default());
+    }
+    for name in route.path_names() {
+        builder = builder.parameter(path_parameter(name));
+    }
+    for param in &route.params {
+        builder = builder.parameter(query_parameter(*param));
+    }
+    for (name, about) in headers(route) {
+        builder = builder.parameter(
+            ParameterBuilder::new()
+                .name(name)
+                .parameter_in(ParameterIn::Header)
+                .description(Some(about))
+                .schema(Some(text(name)))
+                .build(),
+        );
+    }
+    if let Some(((_, is_required), name)) = route.body.as_ref().zip(body_name(route)) {
+        let schema = Ref::from_schema_name(name);
+        let content = ContentBuilder::new().schema(Some(schema)).build();
+        let required = if *is_required {
+            Required::True
+        } else {
+            Required::False
+        };
+        let body = RequestBodyBuilder::new()
+            .content(punctual_api::reply::JSON, content)
+            .required(Some(required))
+            .build();
+        builder = builder.request_body(Some(body));
+    }
+    for (status, about, used) in &route.answers {
+        let mut response = ResponseBuilder::new().description(*about);
+        if let Some(used) = used {
+            let content = ContentBuilder::new().schema(Some(reference(used))).build();
+            response = response.content(punctual_api::reply::JSON, content);
+        } else if !route.media.is_empty() {
+            let kind = match route.media == punctual_api::reply::JSON {
+                true => Type::Object,
+                false => Type::String,
+            };
+            let bare = ObjectBuilder::new().schema_type(kind);
+            let content = ContentBuilder::new().schema(Some(bare)).build();
+            response = response.content(route.media, content);
+        }
+        builder = builder.response(status.to_string(), response.build());
+    }
+    let problem = Ref::from_schema_name(Problem::name());
+    let content = ContentBuilder::new().schema(Some(problem)).build();
+    let response = ResponseBuilder::new()
+        .description("An error; `code` identifies it.")
+        .content(PROBLEM, content)
+        .build();
+    builder.response("default", response).build()
+}
+
+fn description(route: &Route) -> String {
+    let who = match route.access {
+        Access::Local => "Served by the node that receives the request.",
+        Access::Read => "Served by any node; linearizable by default.",
+        Access::Leader => "Served by the leader; other nodes forward the request.",
+    };
+    let full = route.adds_work.then_some(&Code::DiskReserve);
+    let codes: BTreeSet<String> = route
+        .problems
+        .iter()
+        .chain(full)
+        .map(|code| format!("`{}` ({})", code.as_str(), code.status()))
+        .collect();
+    let roles: Vec<&str> = route
+        .right()
+        .roles()
+        .iter()
+        .map(|role| role.as_str())
+        .collect();
+    let who = match (route.right(), roles.as_slice()) {
+        (Right::Open, _) => format!("{who} No token needed."),
+        (_, []) => format!("{who} Any token is accepted."),
+        (_, roles) => format!("{who} Requires the role {}.", roles.join(" or ")),
+    };
+    match codes.is_empty() {
+        true => who,
+        false => {
+            let list = codes.into_iter().collect::<Vec<_>>().join(", ");
+            format!("{who} Errors specific to this endpoint: {list}.")
+        }
+    }
+}
+
+fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
+    let mut out = Vec::new();
+    if route.keyed {
+        out.push((
+            "Idempotency-Key",
+            "A request repeated with the same key within 24 hours returns the first result (`Idempotency-Replayed: true`). Keys \
+             are scoped to tenant, method and path; bodies are compared as canonical JSON.",
+        ));
+    }
+    if route.id == "submitExecution" {
+        out.push((
+            "Prefer",
+            "`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.",
+        ));
+    }
+    if route.id == "submitExecutions" {
+        out.push((
+            "Prefer",
+            "`return=representation`: each accepted item's result also contains the execution. With \
+             `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision has no result of its own, and is listed in `next_ids`.",
+        ));
+    }
+    if route.conditional {
+        out.push((
+            "If-Match",
+            "The request fails with 412 unless the object has this ETag. `*` matches any object that exists.",
+        ));
+        if matches!(route.method, "PUT") {
+            out.push((
+                "If-None-Match",
+                "`*`: proceed only if the object does not exist; otherwise 412.",
+            ));
+        }
+    }
+    out
+}
+
+fn path_parameter(name: &str) -> Parameter {
+    ParameterBuilder::new()
+        .name(name)
+        .parameter_in(ParameterIn::Path)
+        .required(Required::True)
+        .schema(Some(text(name)))
+        .build()
+}
+
+/// The schema of a text that has a name of its own: a header, or a part of a path.
+fn text(name: &str) -> ObjectBuilder {
+    ObjectBuilder::new()
+        .schema_type(Type::String)
+        .pattern(fields::pattern(name))
+}
+
+fn query_parameter(param: Param) -> Parameter {
+    let kind = match param.kind {
+        "integer" => Type::Integer,
+        "boolean" => Type::Boolean,
+        _ => Type::String,
+    };
+    let mut schema = ObjectBuilder::new().schema_type(SchemaType::Type(kind));
+    if param.kind == "instant" {
+        schema = schema.format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)));
+    }
+    if let Some((_, words)) = fields::CHOICES.iter().find(|(name, _)| *name == param.name) {
+        schema = schema.enum_values(Some(words.iter().copied()));
+    }
+    if let Some((_, row, default)) = defaults::PARAMS
+        .iter()
+        .find(|(name, ..)| *name == param.name)
+    {
+        schema = schema
+            .minimum(Some(row.min))
+            .maximum(Some(row.max))
+            .default(default.map(Into::into));
+    }
+    ParameterBuilder::new()
+        .name(param.name)
+        .parameter_in(ParameterIn::Query)
+        .required(Required::False)
+        .description(Some(param.about))
+        .schema(Some(schema))
+        .build()
+}
+
+fn reference(used: &SchemaUse) -> RefOr<Schema> {
+    let item = Ref::from_schema_name(used.name.as_str());
+    if !used.page {
+        return RefOr::Ref(item);
+    }
+    let cursor = ObjectBuilder::new()
+        .schema_type(SchemaType::from_iter([Type::String, Type::Null]))
+        .description(Some(
+            "Pass this as `cursor` to get the next page; `null` on the last page.",
+        ));
+    RefOr::T(Schema::Object(
+        ObjectBuilder::new()
+            .property("items", ArrayBuilder::new().items(item))
+            .property("next_cursor", cursor)
+            .required("items")
+            .required("next_cursor")
+            .build(),
+    ))
+}
+
+/// The document of a node, which is built at the first request.
+pub(crate) fn of_node(api: &Api) -> &Bytes {
+    let build = || Bytes::from(document(api.routes(), api.config.version));
+    api.document.get_or_init(build)
+}

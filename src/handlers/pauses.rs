@@ -1,0 +1,83 @@
+//! Pausing and resuming, the same for queues, tenants and kinds.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use crate::written_reply;
+use punctual_api::Api;
+use punctual_api::actions::{self, Done};
+use punctual_api::call::Call;
+use punctual_api::reply::Reply;
+use punctual_base::ids::Revision;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::admin::PauseScope;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
+use punctual_wire as wire;
+
+/// Pauses what `scope` names, or lets it go on. `shown` reads the object.
+pub(super) async fn set_pause<T: Serialize>(
+    api: &Arc<Api>,
+    call: &Call,
+    scope: PauseScope,
+    is_paused: bool,
+    shown: impl Fn() -> Result<(T, Revision), Error>,
+) -> Result<Reply, Error> {
+    written_reply(&carry_pause(api, call, scope, is_paused).await?, &shown()?)
+}
+
+/// The same without the answer.
+pub(super) async fn carry_pause(
+    api: &Arc<Api>,
+    call: &Call,
+    scope: PauseScope,
+    is_paused: bool,
+) -> Result<Done, Error> {
+    let body: wire::Pause = call.body_or_default()?;
+    let purpose = api.purpose(call, body.reason.clone())?;
+    // A repeat is answered before its `until` can be found to have passed.
+    if let Some(answer) = api.recall(purpose.key, "")? {
+        return Ok(Done::of(answer)?);
+    }
+    let end = pause_end(api, is_paused, &body)?;
+    actions::admin::set_pause(api, call, scope, is_paused, end, &purpose).await
+}
+
+/// When a pause ends by itself, and the ramp that follows its end.
+fn pause_end(
+    api: &Api,
+    is_paused: bool,
+    body: &wire::Pause,
+) -> Result<(Option<Timestamp>, Option<Millis>), Error> {
+    let mut issues = Issues::default();
+    let until = body.until.map(|i| i.0);
+    let now = api.leader.now().shown();
+    match until {
+        Some(_) if !is_paused => {
+            issues.add_at(
+                "/until".into(),
+                "invalid",
+                "is valid only for a pause, not for a resume",
+            );
+        }
+        Some(until) if until <= now => {
+            let detail = format!("{until} is in the past: it is {now} now");
+            issues.add_at("/until".into(), "in_the_past", detail);
+        }
+        None if is_paused && body.ramp.is_some() => {
+            let detail = "is valid only for a pause that has an end time; add \"until\", or send this field later with the resume request";
+            issues.add_at("/ramp".into(), "invalid", detail);
+        }
+        _ => {}
+    }
+    let root = At::Root;
+    let ramp = body
+        .ramp
+        .map(|ramp| issues.span(&root.key("ramp"), ramp, &wire::limits::RAMP_MS));
+    issues.finish()?;
+    Ok((
+        until.map(Timestamp::logged),
+        ramp.filter(|ramp| *ramp > Millis::ZERO),
+    ))
+}

@@ -1,0 +1,293 @@
+//! Calls about queues.
+
+use std::sync::Arc;
+
+use crate::{deleted_reply, pauses, precondition, written_reply};
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::reads::{backlog, queue_no};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_api::{Api, actions};
+use punctual_base::ids::{QueueId, Revision};
+use punctual_base::time::Millis;
+use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
+use punctual_model::command::outcome::Refusal;
+use punctual_model::queue::QueueSpec;
+use punctual_state::reader::lists::{Listing, Size};
+use punctual_validate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
+use punctual_validate::issues::Issues;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+const ITEM: &str = "/v1/queues/{queue}";
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let mut rows = definitions();
+    rows.extend(pauses());
+    rows
+}
+
+fn pauses() -> Vec<Route> {
+    let act = |pattern, id, handler, summary| {
+        Route::new("POST", pattern, id, handler)
+            .says("queues", summary)
+            .writes()
+            .may_take::<wire::Pause>()
+            .gives::<wire::Queue>(200, "The queue.")
+            .refuses(&[Code::QueueNotFound, Code::QuotaReached])
+    };
+    vec![
+        act(
+            "/v1/queues/{queue}:pause",
+            "pauseQueue",
+            handler!(pause),
+            "Pauses a queue: none of its executions is leased until it is resumed.",
+        ),
+        act(
+            "/v1/queues/{queue}:resume",
+            "resumeQueue",
+            handler!(resume),
+            "Resumes a paused queue.",
+        ),
+    ]
+}
+
+fn definitions() -> Vec<Route> {
+    const NONE: &[Code] = &[Code::QueueNotFound];
+    vec![
+        Route::new("PUT", ITEM, "putQueue", handler!(put))
+            .says(
+                "queues",
+                "Creates or replaces a queue; sending the same content again changes nothing.",
+            )
+            .writes()
+            .conditional()
+            .takes::<wire::Queue>()
+            .gives::<wire::Queue>(201, "Created.")
+            .gives::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[Code::RevisionMismatch, Code::QuotaReached]),
+        Route::new("GET", ITEM, "getQueue", handler!(get))
+            .says("queues", "Reads a queue.")
+            .reads()
+            .narrows()
+            .gives::<wire::Queue>(200, "The queue.")
+            .refuses(NONE),
+        Route::new("GET", "/v1/queues", "listQueues", handler!(list))
+            .says("queues", "Lists queues by name.")
+            .reads()
+            .narrows()
+            .lists()
+            .gives_page::<wire::Queue>("A page.")
+            .refuses(&[Code::InvalidCursor]),
+        Route::new("DELETE", ITEM, "deleteQueue", handler!(delete))
+            .says(
+                "queues",
+                "Deletes a queue that has no open executions and that no schedule uses.",
+            )
+            .writes()
+            .conditional()
+            .gives_bare(204, "Deleted.", "")
+            .refuses(&[
+                Code::QueueNotFound,
+                Code::QueueInUse,
+                Code::Protected,
+                Code::RevisionMismatch,
+            ]),
+        Route::new(
+            "GET",
+            "/v1/queues/{queue}/stats",
+            "queueStats",
+            handler!(stats),
+        )
+        .says(
+            "queues",
+            "Shows a queue's depth by state and tenant, and its oldest due time.",
+        )
+        .reads()
+        .narrows()
+        .gives::<wire::QueueStats>(200, "The figures.")
+        .refuses(NONE),
+    ]
+}
+
+fn shown(api: &Api, call: &Call, id: &QueueId) -> Result<(wire::Queue, Revision), Error> {
+    shown_as(api, call, id, None)
+}
+
+fn shown_as(
+    api: &Api,
+    call: &Call,
+    id: &QueueId,
+    first: Option<(QueueSpec, Revision)>,
+) -> Result<(wire::Queue, Revision), Error> {
+    let reader = api.state(call);
+    let no = match (queue_no(&reader, id), &first) {
+        // It was deleted since.
+        (Err(_), Some((spec, revision))) => {
+            let shown = wire::Queue {
+                queue: Some(id.to_string()),
+                revision: call.told(*revision),
+                ..queue_spec_out(spec)
+            };
+            return Ok((call.rights.shown_queue(shown), *revision));
+        }
+        (no, _) => no?,
+    };
+    let mut row = reader
+        .queues
+        .get(&no)
+        .ok_or(Refusal::QueueNotFound)?
+        .clone();
+    if let Some(first) = first {
+        (row.spec, row.revision) = first;
+    }
+    let shown = wire::Queue {
+        revision: call.told(row.revision),
+        ..queue_out(&row, backlog(&reader, no))
+    };
+    Ok((call.rights.shown_queue(shown), row.revision))
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Queue = call.body()?;
+    let queue = call.queue()?;
+    let expect = call.expect(body.revision.as_deref())?;
+    let mut issues = Issues::default();
+    let spec = queue_spec(&mut issues, body, &queue);
+    issues.finish()?;
+    let command = AdminCommand::PutQueue(PutQueue {
+        queue: queue.clone(),
+        spec: spec.clone(),
+        expect,
+    });
+    let purpose = api.purpose(&call, None)?;
+    let object = format!("queue {queue}");
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await;
+    let done = done.map_err(|e| precondition(&call, e))?;
+    let first = super::first_written(&done, spec);
+    written_reply(&done, &shown_as(&api, &call, &queue, first)?)
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (shown, revision) = shown(&api, &call, &call.queue()?)?;
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let resident = api.replica.resident();
+    let rights = &call.rights;
+    let reached = resident.queue_numbers.iter();
+    let reached = reached.filter(|(id, _)| rights.reaches_queue(id.as_str()));
+    let all = reached.filter_map(|(id, no)| {
+        let shown = queue_out(resident.queues.get(no)?, backlog(&resident, *no));
+        Some((id.as_str(), rights.shown_queue(shown)))
+    });
+    page_of(&query, all)
+}
+
+async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let queue = call.queue()?;
+    let expect = call.expect(None)?;
+    let purpose = api.purpose(&call, None)?;
+    let object = format!("queue {queue}");
+    let command = AdminCommand::DeleteQueue(DeleteQueue {
+        queue: queue.clone(),
+        expect,
+    });
+    match actions::admin::administer(&api, &call, object, &purpose, command).await {
+        Err(error) if error.code == Code::QueueInUse => Err(in_use(&api, queue, error).await?),
+        done => Ok(deleted_reply(&done?)),
+    }
+}
+
+/// The refusal to delete a queue, with the name of a schedule that needs it, if there is one.
+async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error, Error> {
+    let found = api.long_read(move |api| {
+        let listing = Listing::of(&api.replica);
+        let (no, tenant) = {
+            let resident = api.replica.resident();
+            let no = queue_no(&resident, &queue)?;
+            let mut lines = resident.lines_of(no);
+            let line = lines.find(|(_, counts)| counts.schedules > 0);
+            let row = line.and_then(|(tenant, _)| Some((tenant, resident.tenants.get(&tenant)?)));
+            (no, row.map(|(tenant, row)| (tenant, row.id.clone())))
+        };
+        let Some((tenant, name)) = tenant else {
+            return Ok(None);
+        };
+        let found = listing.schedules((tenant, ""), None, Size::of(1), |s, _| s.queue == no)?;
+        let schedule = found.items.into_iter().next();
+        Ok(schedule.map(|(schedule, _)| (schedule.id, name)))
+    });
+    Ok(match found.await? {
+        None => refusal,
+        Some((schedule, tenant)) => Error {
+            detail: format!(
+                "schedule {schedule} of tenant {tenant} uses the queue; move the schedule to another queue or delete it first"
+            ),
+            ..refusal
+        },
+    })
+}
+
+async fn pause(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_pause(api, call, true).await
+}
+
+async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_pause(api, call, false).await
+}
+
+async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
+    let queue = call.queue()?;
+    let scope = PauseScope::Queue(queue.clone());
+    let shown = || shown(&api, &call, &queue);
+    pauses::set_pause(&api, &call, scope, is_paused, shown).await
+}
+
+async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let queue = call.queue()?;
+    // Log time stands still while nothing happens; what waits grows older all the same.
+    let now = api.leader.now();
+    let rights = Arc::clone(&call.rights);
+    let figures = api.long_read(move |api| {
+        let reader = api.replica.read();
+        let now = now.max(reader.now());
+        let no = queue_no(&reader, &queue)?;
+        let oldest = reader.oldest_ready(no)?;
+        let tenants = reader.lines_of(no).filter(|(_, c)| c.open() > 0);
+        let tenants =
+            tenants
+                .take(limits::STATS_TENANTS.longest())
+                .filter_map(|(tenant, counts)| {
+                    let row = reader.tenants.get(&tenant)?;
+                    let row = Some(row).filter(|row| rights.reaches_tenant(row.id.as_str()))?;
+                    let own = reader.queues.get(&no)?.spec.weights.get(&row.id).copied();
+                    let mut backlog = wire::Backlog::default();
+                    add_counts(&mut backlog, counts);
+                    Some(wire::TenantStats {
+                        tenant: row.id.to_string(),
+                        weight: own.unwrap_or(row.spec.weight),
+                        backlog,
+                    })
+                });
+        let mut added = wire::QueueStatsAdded::default();
+        if let Some(state) = reader.queues.get(&no).and_then(|row| row.dead_letters) {
+            let shown = &mut added.dead_letters;
+            (shown.max, shown.expired, shown.dropped) = (state.max, state.expired, state.dropped);
+            shown.last_removed_at = state.last_removed_at.map(Into::into);
+        }
+        let base = wire::QueueStats {
+            queue: queue.to_string(),
+            backlog: backlog(&reader, no),
+            oldest_due_at: oldest.map(Into::into),
+            oldest_wait_ms: oldest.map(|at| now.since(at)).map(|Millis(ms)| ms),
+            tenants: tenants.collect(),
+        };
+        Ok(wire::Extended::new(base, added))
+    });
+    Reply::json(200, &figures.await?)
+}

@@ -1,0 +1,255 @@
+//! The endpoint that shows a chain of schedules with their states in one run.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::call::Call;
+use punctual_api::chains::{depths, parents_of, visible};
+use punctual_api::reads::{execution_rows, schedule_rows};
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_model::chain::{ChainRun, Join, ParentReason, ParentState};
+use punctual_model::command::outcome::Refusal;
+use punctual_model::execution::ExecutionState;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::reader::Found;
+use punctual_state::reader::lists::Listing;
+use punctual_validate::convert::schedule::ledger_out;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// A schedule's newest open executions that are searched for a run.
+const OPEN_SEARCHED: usize = 100;
+
+pub(super) fn route() -> Route {
+    Route::new("GET", "/v1/tenants/{tenant}/schedules/{schedule}/chain", "getChain", handler!(get))
+        .says(
+            "schedules",
+            "Shows this schedule with all schedules that run before or after it, and the state of each for one scheduled time (by default the latest).",
+        )
+        .reads()
+        .param("nominal_at", "instant", "Show the run for this scheduled time.")
+        .param(
+            "execution",
+            "string",
+            "Show the chain's run that includes this execution. A manually triggered run must be among each schedule's last ten runs.",
+        )
+        .gives::<wire::Chain>(200, "The chain.")
+        .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound, Code::ExecutionNotFound])
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let chain = api.long_read(move |api| {
+        let (row, _) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
+        let walk = Walk {
+            api,
+            call: &call,
+            tenant: row.tenant,
+        };
+        let run = match walk.chosen_run()? {
+            Some(run) => Some(run),
+            None => walk.latest_run(&row.id)?,
+        };
+        walk.chain(row.id, run.as_ref())
+    });
+    Reply::json(200, &chain.await?)
+}
+
+/// Reads one schedule at a time, because the state machine waits while its state is held.
+struct Walk<'a> {
+    api: &'a Api,
+    call: &'a Call,
+    tenant: TenantNo,
+}
+
+impl Walk<'_> {
+    fn schedule(&self, id: &ScheduleId) -> Result<Option<(Schedule, ScheduleStatus)>, Error> {
+        Ok(visible(
+            &self.api.replica.read(),
+            &self.call.rights,
+            self.tenant,
+            id,
+        )?)
+    }
+
+    fn execution(&self, id: &ExecutionId) -> Result<Option<Found>, Error> {
+        Ok(self.api.replica.read().execution(self.tenant, id)?)
+    }
+
+    fn chosen_run(&self) -> Result<Option<ChainRun>, Error> {
+        let (call, place) = (self.call, "query:execution");
+        let at = call.instant("nominal_at")?;
+        let Some(text) = call.param("execution")? else {
+            return Ok(at.map(ChainRun::At));
+        };
+        if at.is_some() {
+            return Err(Error::parameter(
+                place,
+                "cannot be combined with nominal_at; remove one of them",
+            ));
+        }
+        let id = ExecutionId::new(text)
+            .map_err(|why| Error::parameter(place, format!("the name {why}")))?;
+        let reader = self.api.replica.read();
+        let found = execution_rows(&reader, &call.tenant()?, &id)?;
+        match call
+            .rights
+            .reaches_work_in(&reader, found.execution().queue)
+        {
+            true => Ok(Some(ChainRun::of(found.execution()))),
+            false => Err(Refusal::ExecutionNotFound.into()),
+        }
+    }
+
+    /// The latest run of the schedule that `id` takes its times from.
+    fn latest_run(&self, id: &ScheduleId) -> Result<Option<ChainRun>, Error> {
+        let (mut top, mut next) = (None, Some(id.clone()));
+        for _ in 0..limits::CHAIN_SHOWN.max {
+            let Some(id) = next else { break };
+            let Some((row, status)) = self.schedule(&id)? else {
+                break;
+            };
+            next = parents_of(&row.spec.rule).first().cloned();
+            top = Some(status);
+        }
+        let Some(status) = top else { return Ok(None) };
+        let last = status.recent.last();
+        let Some(id) = status.open.last().or(last.map(|last| &last.execution)) else {
+            return Ok(None);
+        };
+        Ok(match self.execution(id)? {
+            Some(found) => Some(ChainRun::of(found.execution())),
+            None => last.and_then(|last| last.nominal_at).map(ChainRun::At),
+        })
+    }
+
+    fn chain(&self, first: ScheduleId, run: Option<&ChainRun>) -> Result<wire::Chain, Error> {
+        let mut chain = wire::Chain::default();
+        let (mut seen, mut left) = (BTreeSet::from([first.clone()]), VecDeque::from([first]));
+        while chain.schedules.len() < limits::CHAIN_SHOWN.longest()
+            && let Some(id) = left.pop_front()
+        {
+            let mut node = wire::ChainedSchedule::default();
+            node.schedule_id = id.to_string();
+            "missing".clone_into(&mut node.schedule_state);
+            let mut neighbours = self.children(&id, &seen)?;
+            if let Some((row, status)) = self.schedule(&id)? {
+                let parents = parents_of(&row.spec.rule);
+                neighbours.extend_from_slice(parents);
+                node.after_schedules = parents.iter().map(ToString::to_string).collect();
+                node.run_if = row.spec.rule.parents().map(|(_, run_if)| run_if);
+                super::read::state_word(&status.state).clone_into(&mut node.schedule_state);
+                if let Some(run) = run {
+                    self.fill_state(&mut node, (&id, &status), run)?;
+                }
+            }
+            left.extend(neighbours.into_iter().filter(|id| seen.insert(id.clone())));
+            chain.schedules.push(node);
+        }
+        chain.truncated = !left.is_empty();
+        sort_by_depth(&mut chain.schedules);
+        match run {
+            Some(ChainRun::At(at)) => chain.nominal_at = Some(wire::Instant(*at)),
+            Some(ChainRun::Manual(id)) => chain.started_by = Some(id.to_string()),
+            None => {}
+        }
+        Ok(chain)
+    }
+
+    /// The children of `id` that the caller can access, except those in `seen`.
+    fn children(
+        &self,
+        id: &ScheduleId,
+        seen: &BTreeSet<ScheduleId>,
+    ) -> Result<Vec<ScheduleId>, Error> {
+        let all = self.api.replica.resident().followers_of(self.tenant, id);
+        let mut children = Vec::new();
+        for child in all.into_iter().filter(|child| !seen.contains(child)) {
+            if self.call.rights.reaches_all_queues() || self.schedule(&child)?.is_some() {
+                children.push(child);
+            }
+        }
+        Ok(children)
+    }
+
+    fn fill_state(
+        &self,
+        node: &mut wire::ChainedSchedule,
+        (id, status): (&ScheduleId, &ScheduleStatus),
+        run: &ChainRun,
+    ) -> Result<(), Error> {
+        let open = status.open.iter().rev().take(OPEN_SEARCHED);
+        // The ledger has manual runs by the time of their trigger, which differs along a chain.
+        let manual = status
+            .recent
+            .iter()
+            .rev()
+            .filter(|_| run.nominal_at().is_none());
+        for execution in open.chain(manual.map(|outcome| &outcome.execution)) {
+            let found = self.execution(execution)?;
+            if let Some(found) = found.filter(|found| ChainRun::of(found.execution()) == *run) {
+                node.state = Some(found.state().as_str().to_owned());
+                node.execution_id = Some(execution.to_string());
+                if let Found::Final(done) = found {
+                    node.reason = Some(done.reason.as_str().to_owned());
+                }
+                return Ok(());
+            }
+        }
+        let join = self.api.replica.read().join(self.tenant, id, run)?;
+        if let Some(join) = join.as_ref().filter(|join| join.skipped_at.is_none()) {
+            node.state = Some("awaiting_parents".to_owned());
+            node.blocked_by = join
+                .awaited()
+                .map(|(parent, _)| parent.to_string())
+                .collect();
+            return Ok(());
+        }
+        let Some(at) = run.nominal_at() else {
+            if let Some(join) = &join {
+                fill_manual_skip(node, join);
+            }
+            return Ok(());
+        };
+        if let Some(row) = Listing::of(&self.api.replica).ledger_at(self.tenant, id, at)? {
+            let wire::Extended { base, added, .. } = ledger_out(&row);
+            node.state = Some(
+                base.state
+                    .map_or("skipped", |state| state.as_str())
+                    .to_owned(),
+            );
+            node.execution_id = base.execution_id;
+            node.reason = added.parent_reason.or(base.reason);
+            node.blocked_by.extend(added.parent);
+        }
+        Ok(())
+    }
+}
+
+/// A skipped manual run has no record in the ledger, so its cause is read from its parents' states.
+fn fill_manual_skip(node: &mut wire::ChainedSchedule, join: &Join) {
+    node.state = Some("skipped".to_owned());
+    for (parent, state) in &join.parents {
+        let reason = match state {
+            ParentState::Blocked => ParentReason::Skipped,
+            ParentState::Ended(_, end) if *end != ExecutionState::Succeeded => ParentReason::Failed,
+            _ => continue,
+        };
+        node.reason
+            .get_or_insert_with(|| reason.as_str().to_owned());
+        node.blocked_by.push(parent.to_string());
+    }
+}
+
+fn sort_by_depth(nodes: &mut [wire::ChainedSchedule]) {
+    let edges =
+        |node: &wire::ChainedSchedule| (node.schedule_id.clone(), node.after_schedules.clone());
+    let graph: BTreeMap<_, _> = nodes.iter().map(edges).collect();
+    let depths = depths(&graph);
+    for node in nodes.iter_mut() {
+        node.depth = depths.get(&node.schedule_id).copied().unwrap_or_default();
+    }
+    nodes.sort_by(|a, b| (a.depth, &a.schedule_id).cmp(&(b.depth, &b.schedule_id)));
+}

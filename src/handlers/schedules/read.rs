@@ -1,0 +1,375 @@
+//! Reading, listing, the ledger, and times that are still to come.
+
+use std::sync::Arc;
+
+use crate::words;
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::actions::schedules::upcoming;
+use punctual_api::call::Call;
+use punctual_api::cursor::ListQuery;
+use punctual_api::leases::queue_name_of;
+use punctual_api::reads::{
+    self, read_schedule, schedule_rows, tenant_no, total_open, view_schedule,
+};
+use punctual_api::reply::Reply;
+use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_base::time::date::civil_from_days;
+use punctual_base::width;
+use punctual_calendar::Preview;
+use punctual_calendar::planner::identity;
+use punctual_model::command::outcome::Refusal;
+use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::reader::lists::{Listing, Size, has_label};
+use punctual_validate::convert::filters::{label_of, state_filter};
+use punctual_validate::convert::rule::{RuleContext, preview_out, rule, warnings};
+use punctual_validate::convert::schedule::{created_out, definition_out, ledger_out};
+use punctual_validate::convert::{schedule_name, tenant as tenant_name};
+use punctual_validate::defaults;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
+use punctual_wire::{self as wire, limits};
+
+pub(super) async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (shown, revision) = read_schedule(&api, &call, &call.tenant()?, &call.schedule()?)?;
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let tenant = call.tenant()?;
+    let states = words(&query, "state", "active, paused, completed", |w| {
+        ["active", "paused", "completed"]
+            .into_iter()
+            .find(|s| *s == w)
+    })?;
+    let last = words(
+        &query,
+        "last_outcome",
+        "succeeded, cancelled, dead_lettered, expired",
+        |w| state_filter(w).filter(|s| s.is_final()),
+    )?;
+    let label = query.filter("label").map(label_of);
+    let reached = call.rights.queues_of(&api.replica.resident());
+    let page = api.long_read(move |api| {
+        let no = tenant_no(&api.replica.resident(), &tenant)?;
+        let listing = Listing::of(&api.replica);
+        let queue = query.filter("queue").map(str::to_owned);
+        let kind = query.filter("kind").map(str::to_owned);
+        let calendar = query.filter("calendar");
+        let part = query.filter("contains").map(str::to_lowercase);
+        let numbers = api.replica.resident().queue_numbers.clone();
+        let queue = queue.map(|name| numbers.get(name.as_str()).copied());
+        let keep = |row: &Schedule, status: &ScheduleStatus| {
+            let template = &row.spec.template;
+            states
+                .as_ref()
+                .is_none_or(|s| s.contains(&state_word(&status.state)))
+                && last.as_ref().is_none_or(|wanted| {
+                    status
+                        .recent
+                        .last()
+                        .is_some_and(|r| wanted.contains(&r.state))
+                })
+                && part
+                    .as_ref()
+                    .is_none_or(|part| row.id.as_str().contains(part))
+                && queue.is_none_or(|no| no == Some(row.queue))
+                && reached.as_ref().is_none_or(|q| q.contains(&row.queue))
+                && calendar.is_none_or(|name| row.spec.rule.calendars.iter().any(|c| c == name))
+                && kind.as_deref().is_none_or(|k| k == template.kind.as_str())
+                && label
+                    .as_ref()
+                    .is_none_or(|l| has_label(&template.labels, l))
+        };
+        let start = query.position.as_deref();
+        let beginning = query.filter("prefix").unwrap_or_default();
+        let found = listing.schedules((no, beginning), start, query.size(), keep)?;
+        let items = found.items.iter().map(|(row, status)| {
+            let view = view_schedule(api, &call, &tenant, (row, status));
+            view.show(status, total_open(status), !query.is_full)
+        });
+        Ok(wire::Page {
+            items: items.collect(),
+            next_cursor: query.next(found.next),
+        })
+    });
+    Reply::json(200, &page.await?)
+}
+
+pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let count = call.number("count", &limits::PREVIEW_COUNT)?;
+    let count = width::to_usize(count.unwrap_or(u64::from(defaults::OCCURRENCES)));
+    let found = api.long_read(move |api| {
+        let reader = api.replica.read();
+        let reached = call.rights.tenants_of(&reader);
+        let only = call.param("tenant")?;
+        let is_reached = |no| {
+            let name = reader.tenants.get(&no).map(|row| row.id.as_str());
+            reached.as_ref().is_none_or(|tenants| tenants.contains(&no))
+                && (only.is_none() || only == name)
+        };
+        let entries = reader.upcoming(reader.now(), count, is_reached)?;
+        drop(reader);
+        let mut occurrences = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let reader = api.replica.read();
+            let id = ScheduleId::new(&entry.id).ok();
+            let row = id
+                .map(|id| reader.schedule(entry.tenant, &id))
+                .transpose()?;
+            let owner = reader.tenants.get(&entry.tenant);
+            let Some(((row, status), owner)) = row.flatten().zip(owner) else {
+                continue;
+            };
+            if !call.rights.reaches_work_in(&reader, row.queue) {
+                continue;
+            }
+            let tenant = owner.id.clone();
+            drop(reader);
+            let view = view_schedule(api, &call, &tenant, (&row, &status));
+            let shown = view.show(&status, total_open(&status), true).base;
+            occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
+                wire::Upcoming {
+                    tenant: tenant.to_string(),
+                    schedule_id: entry.id,
+                    queue: shown.queue.unwrap_or_default(),
+                    next,
+                }
+            }));
+        }
+        Ok(wire::UpcomingOccurrences { occurrences })
+    });
+    Reply::json(200, &found.await?)
+}
+
+pub(super) async fn days(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let today = DayTally::day_of(api.leader.now().shown());
+    let (_, status) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
+    let one = |day: i64| {
+        let tally = status.days.get(&day).copied().unwrap_or_default();
+        let (year, month, day) = civil_from_days(day);
+        wire::ScheduleDay {
+            date: format!("{year:04}-{month:02}-{day:02}"),
+            succeeded: tally.succeeded,
+            failed: tally.failed,
+            cancelled: tally.cancelled,
+            worst_lateness_ms: tally.worst_lateness.0,
+        }
+    };
+    let days = (today - DayTally::DAYS + 1..=today).map(one).collect();
+    Reply::json(200, &wire::ScheduleDays { days })
+}
+
+pub(super) fn state_word(state: &ScheduleState) -> &'static str {
+    match state {
+        ScheduleState::Active => "active",
+        ScheduleState::Paused(_) => "paused",
+        ScheduleState::Completed { .. } => "completed",
+    }
+}
+
+pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let count = call.number("count", &limits::PREVIEW_COUNT)?;
+    let count = count.unwrap_or(u64::from(defaults::OCCURRENCES));
+    let count = width::to_usize(count);
+    let tenant = call.tenant()?;
+    let (row, status) = schedule_rows(&api.replica.read(), &tenant, &call.schedule()?)?;
+    let compiled = reads::compile(&api, &call, &tenant, (&row, &status))?;
+    let zones = api.compiler.zones(&api.replica.resident().almanac);
+    // A paused schedule shows what it would do if it were resumed now.
+    let now = api.leader.now().shown();
+    let next = match status.state {
+        ScheduleState::Active => status.next,
+        _ => punctual_calendar::planner::follow(&compiled, status.cursor.max(now)).next,
+    };
+    let mut occurrences = upcoming(next, &compiled, count + 1);
+    let left = row
+        .spec
+        .rule
+        .max_occurrences
+        .map(|max| width::to_usize(max.saturating_sub(status.created_count)));
+    let most = left.map_or(count, |left| left.min(count));
+    let is_over = match compiled.after_end() {
+        // The one that is planned follows an end; those after it have no time yet.
+        Some(_) => compiled.next(now).is_none(),
+        // A chained schedule has no times of its own, but it never completes.
+        None => occurrences.len() <= count && row.spec.rule.parents().is_none(),
+    };
+    let exhausted = is_over || left.is_some_and(|left| left <= most.min(occurrences.len()));
+    occurrences.truncate(most);
+    let answer = wire::NextOccurrences {
+        occurrences: occurrences
+            .into_iter()
+            .map(|o| wire::PlannedOccurrence {
+                nominal_at: o.nominal_at,
+                due_at: o.due_at,
+                local: o.local,
+            })
+            .collect(),
+        exhausted,
+        warnings: warnings(&compiled, now),
+        tzdata: zones.release().to_owned(),
+    };
+    Reply::json(200, &answer)
+}
+
+pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let (name, id) = (call.tenant()?, call.schedule()?);
+    let page = api.long_read(move |api| {
+        let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
+        let now = api.leader.now();
+        let view = view_schedule(api, &call, &name, (&row, &status));
+        let lapsed = view.lapsed(&status, now);
+        let tenant = row.tenant;
+        let listing = Listing::of(&api.replica);
+        let position = query.position.as_deref().and_then(|p| p.split_first());
+        let (is_open, place) = match position {
+            None => (true, None),
+            Some((part, place)) => (*part == OPEN, (!place.is_empty()).then_some(place)),
+        };
+        let mut items = Vec::new();
+        if is_open {
+            let size = Size::of(query.page_size);
+            let page = listing.open_executions_of(tenant, &id, place, size, |_| true)?;
+            items.extend(page.items.iter().filter_map(open_record));
+            if page.next.is_some() || items.len() >= query.page_size {
+                let next = match page.next {
+                    Some(next) => [&[OPEN], next.as_slice()].concat(),
+                    None => vec![ENDED],
+                };
+                let next_cursor = query.next(Some(next));
+                return Ok(wire::Page { items, next_cursor });
+            }
+        }
+        let size = Size::of(query.page_size - items.len());
+        let start = place.filter(|_| !is_open);
+        let lapsed = (row.incarnation, lapsed.as_slice());
+        let found = listing.ledger((tenant, &id), lapsed, start, size)?;
+        items.extend(found.items.iter().map(ledger_out));
+        let next = found.next.map(|next| [&[ENDED], next.as_slice()].concat());
+        Ok(wire::Page {
+            items,
+            next_cursor: query.next(next),
+        })
+    });
+    Reply::json(200, &page.await?)
+}
+
+/// [`wire::Generation`] with all fields of the schedule.
+#[derive(serde::Serialize)]
+struct Generation {
+    generation: u64,
+    current: bool,
+    since: wire::Instant,
+    revision: String,
+    schedule: wire::FullSchedule,
+}
+
+pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let (tenant, id) = (call.tenant()?, call.schedule()?);
+    let page = api.long_read(move |api| {
+        let no = tenant_no(&api.replica.resident(), &tenant)?;
+        let listing = Listing::of(&api.replica);
+        let start = query.position.as_deref();
+        let found = listing.generations(no, &id, start, query.size())?;
+        let found = found.ok_or(Refusal::ScheduleNotFound)?;
+        let resident = api.replica.resident();
+        let is_first = query.position.is_none();
+        let items = found.items.iter().enumerate().map(|(i, row)| {
+            let queue = queue_name_of(&resident, row.queue);
+            Generation {
+                generation: row.generation,
+                current: is_first && i == 0,
+                since: row.updated_at.into(),
+                revision: row.revision.to_string(),
+                schedule: definition_out(row, &tenant, queue, !query.is_full),
+            }
+        });
+        Ok(wire::Page {
+            items: items.collect(),
+            next_cursor: query.next(found.next),
+        })
+    });
+    Reply::json(200, &page.await?)
+}
+
+/// First byte of a position among open executions, followed by the id of the last one shown.
+const OPEN: u8 = b'o';
+/// First byte of a position in the ledger.
+const ENDED: u8 = b'f';
+
+fn open_record(found: &punctual_state::reader::Found) -> Option<wire::FullOccurrence> {
+    let row = found.execution();
+    let occurrence = row.occurrence.as_ref()?;
+    let at = occurrence.nominal_at.unwrap_or(row.created_at);
+    let record = wire::OccurrenceRecord {
+        execution_id: Some(row.id.to_string()),
+        state: Some(found.state()),
+        ..created_out(row.cause, occurrence.incarnation, at)
+    };
+    Some(wire::Extended::new(record, Default::default()))
+}
+
+pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Preview = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let count = body.count.unwrap_or(defaults::OCCURRENCES);
+    let count = issues.count(&root.key("count"), count, &limits::PREVIEW_COUNT);
+    let owner = match &body.tenant {
+        Some(text) => tenant_name(&mut issues, &root.key("tenant"), text),
+        None => Some(TenantId::default_tenant()),
+    };
+    let name = body.schedule_id.as_deref();
+    let name = name.and_then(|text| schedule_name(&mut issues, &root.key("schedule_id"), text));
+    let has_calendars = body
+        .rule
+        .calendars
+        .as_ref()
+        .is_some_and(|names| !names.is_empty());
+    if has_calendars {
+        // One of them may have been written a moment ago, through another node.
+        api.consensus.read_barrier().await?;
+    } else if body.tenant.is_some() && body.schedule_id.is_none() {
+        issues.add(
+            &root.key("tenant"),
+            "invalid",
+            "is valid only with schedule_id or rule.calendars",
+        );
+    }
+    let reached = owner
+        .as_ref()
+        .filter(|id| call.rights.may(Right::Read) && call.rights.reaches_tenant(id.as_str()));
+    let no = reached.and_then(|id| tenant_no(&api.replica.resident(), id).ok());
+    let almanac = Arc::clone(&api.replica.resident().almanac);
+    let zones = api.compiler.zones(&almanac);
+    let identity = owner.zip(name).map(|(owner, id)| identity(&owner, &id));
+    let now = api.runtime.clock().wall();
+    let context = RuleContext {
+        zones: &zones,
+        calendars: &|name| api.compiler.calendar(&almanac, no?, name),
+        now,
+        previous: None,
+        identity: identity.as_deref().unwrap_or("default/preview"),
+    };
+    let found = rule(&mut issues, &root.key("rule"), body.rule, context);
+    let (_, compiled) = issues.finish_with(found)?;
+    let after = body.after.map_or(now, |i| i.0);
+    let count = width::to_usize(count.into());
+    let release = zones.release().to_owned();
+    // A thousand occurrences of an awkward rule take milliseconds.
+    let shown = api
+        .long_read(move |_| {
+            // Warnings are about what is to come, wherever the times begin.
+            let preview = Preview {
+                warnings: compiled.warnings_from(now),
+                ..compiled.preview(&release, after, count)
+            };
+            Ok(preview_out(preview))
+        })
+        .await?;
+    Reply::json(200, &shown)
+}

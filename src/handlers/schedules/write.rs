@@ -1,0 +1,185 @@
+//! Creating and changing definitions.
+
+use std::sync::Arc;
+
+use crate::{precondition, written_reply};
+use punctual_api::Api;
+use punctual_api::actions::schedule_batch::Batch;
+use punctual_api::actions::schedule_patch::Patch;
+use punctual_api::actions::schedules::{Body, Put};
+use punctual_api::actions::{self, Done, Purpose};
+use punctual_api::call::Call;
+use punctual_api::http_jobs::{Requests, warnings_about_items};
+use punctual_api::reads::{read_schedule_of, tenant_no};
+use punctual_api::reply::Reply;
+use punctual_base::ids::{Revision, ScheduleId, TenantId};
+use punctual_model::command::Expect;
+use punctual_model::command::outcome::Outcome;
+use punctual_validate::body::{ScheduleBody, ScheduleItems};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// What a `PUT` or a patch asks for. `expect` comes with whether it is no more than the revision inside the body.
+fn put_of(
+    call: &Call,
+    body: Body,
+    (expect, of_body): (Expect, bool),
+    purpose: Purpose,
+) -> Result<Put, Error> {
+    let drops_pending = match call.param("pending")? {
+        None | Some("keep") => false,
+        Some("drop") => true,
+        Some(other) => {
+            let detail = format!("{other:?} is not valid; use keep or drop");
+            return Err(Error::parameter("query:pending", detail));
+        }
+    };
+    Ok(Put {
+        tenant: call.tenant()?,
+        id: call.schedule()?,
+        body,
+        expect,
+        of_body,
+        drops_pending,
+        purpose,
+        together: Some(Arc::default()),
+    })
+}
+
+pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let ScheduleBody(body) = call.body()?;
+    let expect = call.expect(body.base.revision.as_deref())?;
+    let of_body = body.base.revision.is_some() && call.expect(None)? == Expect::Any;
+    let purpose = api.purpose(&call, None)?;
+    let body = Body::Whole(Box::new(body));
+    let put = put_of(&call, body, (expect, of_body), purpose)?;
+    write(&api, &call, put).await
+}
+
+pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let replaces_payload = match call.param("payload")? {
+        None | Some("merge") => false,
+        Some("replace") => true,
+        Some(other) => {
+            let detail = format!("{other:?} is not valid; use merge or replace");
+            return Err(Error::parameter("query:payload", detail));
+        }
+    };
+    let patch = Patch {
+        text: call.request.body.clone(),
+        replaces_payload,
+    };
+    let expect = call.expect(patch.revision().as_deref())?;
+    let purpose = api.purpose(&call, None)?;
+    let put = put_of(&call, Body::Patched(patch), (expect, false), purpose)?;
+    write(&api, &call, put).await
+}
+
+async fn write(api: &Arc<Api>, call: &Call, put: Put) -> Result<Reply, Error> {
+    let (tenant, id) = (put.tenant.clone(), put.id.clone());
+    let done = actions::schedules::put_schedule(api, call, put).await;
+    let done = done.map_err(|e| precondition(call, e))?;
+    written_reply(&done, &shown_after(api, call, (&tenant, &id), &done)?)
+}
+
+/// What the answer to a write of a schedule shows: the schedule as it was written, also to a repeat under the same key
+/// after others have changed it. `status` is always of now.
+pub(super) fn shown_after(
+    api: &Api,
+    call: &Call,
+    (tenant, id): (&TenantId, &ScheduleId),
+    done: &Done,
+) -> Result<(wire::FullSchedule, Revision), Error> {
+    let written = match done.outcome {
+        Outcome::Schedule {
+            generation,
+            revision,
+            ..
+        } if done.is_replayed => Some((generation, revision)),
+        _ => None,
+    };
+    let shown = read_schedule_of(api, call, tenant, id, written);
+    match (shown, &done.outcome) {
+        // It was deleted since; a repeat still gets its first answer.
+        (Err(error), Outcome::Schedule { revision, .. })
+            if error.code == Code::ScheduleNotFound =>
+        {
+            let bare = wire::Schedule {
+                schedule_id: Some(id.to_string()),
+                tenant: Some(tenant.to_string()),
+                revision: Some(revision.to_string()),
+                ..wire::Schedule::default()
+            };
+            Ok((wire::Extended::new(bare, Default::default()), *revision))
+        }
+        (shown, _) => shown,
+    }
+}
+
+pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
+    let ScheduleBody(body) = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    if body.base.revision.is_some() {
+        let detail = "a new schedule has no revision yet; use PUT to change an existing schedule";
+        issues.add(&root.key("revision"), "invalid", detail);
+    }
+    if let Some(id) = &body.base.schedule_id {
+        punctual_validate::convert::schedule_name(&mut issues, &root.key("schedule_id"), id);
+    }
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let id = match &body.base.schedule_id {
+        Some(id) => id.clone(),
+        // The same key mints the same name, so that a repeat finds the first one.
+        None => match purpose.key {
+            Some(key) => format!("s-{:032x}", u128::from_be_bytes(key.hash)),
+            None => format!(
+                "s-{:016x}{:016x}",
+                api.runtime.random_u64(),
+                api.runtime.random_u64()
+            ),
+        },
+    };
+    call.path.insert("schedule", id);
+    let is_drawn = body.base.schedule_id.is_none() && purpose.key.is_none();
+    let body = Body::Whole(Box::new(body));
+    let put = put_of(&call, body, (Expect::Absent, false), purpose)?;
+    let (tenant, id) = (put.tenant.clone(), put.id.clone());
+    let done = actions::schedules::put_schedule(&api, &call, put).await?;
+    let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
+    if is_drawn && call.rehearsal.is_some() {
+        // The write will draw another.
+        shown.0.base.schedule_id = None;
+    }
+    written_reply(&done, &shown)
+}
+
+pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: ScheduleItems = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let tenant = call.tenant()?;
+    tenant_no(&api.replica.resident(), &tenant)?;
+    api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
+    let warnings = warnings_about_items(
+        &api,
+        body.items.iter().map(|item| {
+            let item = &item.0.base;
+            let name = item.schedule_id.as_deref().unwrap_or_default();
+            (tenant.as_str(), name, Requests::of_schedule(item))
+        }),
+    );
+    let batch = Batch {
+        call: &call,
+        tenant,
+        purpose: &purpose,
+    };
+    let items = body.items.into_iter().map(|item| item.0).collect();
+    let items = actions::schedule_batch::put_schedules(&api, &batch, items).await?;
+    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
+}

@@ -1,0 +1,259 @@
+//! Health, metrics, bounds, the contract and its page, previews of retries, the development clock.
+
+use std::sync::Arc;
+
+use crate::dev_clock;
+use crate::metrics::metrics_text;
+use punctual_api::Api;
+use punctual_api::access::first::has_admin;
+use punctual_api::access::{Login, Right};
+use punctual_api::call::Call;
+use punctual_api::forward::with_leader_id;
+use punctual_api::http_jobs::http_worker_runs;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_model::policy::RetryPolicy;
+use punctual_validate::convert::policy;
+use punctual_validate::defaults;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
+use punctual_wire::{self as wire, limits};
+
+const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
+
+/// The rows.
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let page = |pattern, id, handler, media, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("system", summary)
+            .needs(Right::Open)
+            .gives_bare(200, "The page.", media)
+    };
+    vec![
+        Route::new("GET", "/healthz", "health", handler!(health))
+            .says("system", "Liveness check: whether the process is working.")
+            .needs(Right::Open)
+            .vital()
+            .gives::<wire::Health>(200, "It does.")
+            .gives::<wire::Health>(503, "It does not."),
+        Route::new("GET", "/readyz", "readiness", handler!(readiness))
+            .says("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
+            .needs(Right::Open)
+            .vital()
+            .gives::<wire::Health>(200, "It can.")
+            .gives::<wire::Health>(503, "It cannot."),
+        page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Right::Read),
+        page("/openapi.json", "openapi", handler!(openapi), "application/json", "This document."),
+        page("/", "home", handler!(home), HTML, "Links to the main endpoints."),
+        page("/docs", "docs", handler!(docs), HTML, "Interactive API documentation."),
+        page("/docs/docs.css", "docsStyle", handler!(docs_style), "text/css; charset=utf-8", "Style of the docs page."),
+        page(
+            "/docs/docs.js",
+            "docsScript",
+            handler!(docs_script),
+            "text/javascript; charset=utf-8",
+            "Script of the docs page.",
+        ),
+        Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
+            .says("system", "Lists all limits and defaults of the API.")
+            .needs(Right::Open)
+            .gives::<limits::Limits>(200, "The bounds."),
+        Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
+            .says("executions", "Previews the delays of a retry policy.")
+            .needs(Right::Known)
+            .takes::<wire::RetryPreview>()
+            .gives::<wire::RetryPreviewResult>(200, "The delays."),
+        dev_clock::route(),
+    ]
+}
+
+fn health_reply(checks: Vec<wire::HealthCheck>) -> Result<Reply, Error> {
+    let bad: Vec<&str> = checks
+        .iter()
+        .filter(|check| !check.ok)
+        .map(|check| check.name.as_str())
+        .collect();
+    let (status, word) = match bad.is_empty() {
+        true => (200, "ok".to_owned()),
+        false => (503, format!("not ok: {}", bad.join(", "))),
+    };
+    let health = wire::Health {
+        status: word,
+        checks,
+    };
+    Ok(Reply::json(status, &health)?.with("cache-control", "no-store"))
+}
+
+fn check(name: &str, ok: bool, detail: impl Into<String>) -> wire::HealthCheck {
+    wire::HealthCheck {
+        name: name.to_owned(),
+        ok,
+        detail: detail.into(),
+    }
+}
+
+async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    let status = api.consensus.status();
+    let detail = match status.running {
+        true => "Raft runs",
+        false => "Raft stopped because of an error; see the log",
+    };
+    health_reply(vec![check("raft", status.running, detail)])
+}
+
+async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    let status = api.consensus.status();
+    let is_left_out = api.consensus.is_left_out();
+    let leader = match status.leader {
+        Some(id) if is_left_out => {
+            format!(
+                "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
+            )
+        }
+        Some(id) => format!("node {id} is the leader in term {}", status.term),
+        None => format!("no leader is known in term {}", status.term),
+    };
+    let mut checks = vec![
+        check("raft", status.running, "Raft runs"),
+        check(
+            "recovered",
+            status.recovered,
+            "the node has applied all log entries that it had before its last restart",
+        ),
+        check("leader", status.leader.is_some() && !is_left_out, leader),
+        check("accepting", !api.is_stopping(), "the node is not stopping"),
+    ];
+    if api.replica.store().damage().is_some() {
+        let detail = "part of the state cannot be read; the log names the file. Check the disk, and restore a backup";
+        checks.push(check("state", false, detail));
+    }
+    if api.config.login == Login::Required {
+        let detail = "this check passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
+        checks.push(check("access", has_admin(&api), detail));
+    }
+    checks.extend(http_worker_check(&api));
+    if status.is_leader() {
+        let detail =
+            "the leader has rebuilt its in-memory state, fires schedules and grants leases";
+        checks.push(check("office", api.leader.in_office(), detail));
+        let clock = super::cluster::clock(&api);
+        let detail = match clock.confirmed {
+            // Still ready: nobody can shorten it.
+            true if clock.ahead_ms < -1_000 => format!(
+                "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
+                clock.ahead_ms.unsigned_abs()
+            ),
+            true => match clock.corrected_at {
+                Some(at) => format!(
+                    "the cluster uses the leader's wall clock, which was last corrected at {at} (all corrections total {:+} ms)",
+                    clock.corrected_ms
+                ),
+                None => "time follows the leader's wall clock".to_owned(),
+            },
+            false => format!(
+                "no other node confirms this node's wall clock, which is {:+} ms from the cluster's time; correct it, or run `punctual cluster accept-clock`",
+                clock.ahead_ms
+            ),
+        };
+        checks.push(check("clock", clock.confirmed, detail));
+    }
+    let reply = health_reply(checks)?;
+    Ok(match status.is_leader() {
+        true => with_leader_id(&api, reply, status.term),
+        false => reply,
+    })
+}
+
+fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
+    let runs = http_worker_runs(api)?;
+    // A leader of level 1 rejects the worker's claims; that must not stall a rolling upgrade.
+    let is_upgrading = api.replica.resident().cluster.level() < 2;
+    let detail = match runs {
+        true => "the built-in HTTP worker is running",
+        false => "the built-in HTTP worker is not running and will be restarted; see the log",
+    };
+    Some(check("http_worker", runs || is_upgrading, detail))
+}
+
+async fn openapi(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Ok(Reply::raw(
+        200,
+        "application/json",
+        crate::openapi::of_node(&api).clone(),
+    ))
+}
+
+/// Nothing from elsewhere is loaded or run.
+fn page(media: &str, text: &'static str) -> Reply {
+    Reply::raw(200, media, text.as_bytes()).with(
+        "content-security-policy",
+        "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'",
+    )
+}
+
+async fn home(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Ok(Reply::raw(302, HTML, "").with("location", "/docs"))
+}
+
+async fn docs(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Ok(page(HTML, include_str!("assets/docs.html")))
+}
+
+async fn docs_style(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Ok(page(
+        "text/css; charset=utf-8",
+        include_str!("assets/docs.css"),
+    ))
+}
+
+async fn docs_script(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Ok(page(
+        "text/javascript; charset=utf-8",
+        include_str!("assets/docs.js"),
+    ))
+}
+
+async fn get_limits(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    Reply::json(200, &limits::served(punctual_validate::defaults::served()))
+}
+
+async fn retries(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::RetryPreview = call.body()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let count = body.count.unwrap_or(defaults::DELAYS);
+    let count = issues.count(&root.key("count"), count, &limits::PREVIEW_COUNT);
+    let retry = policy::retry(&mut issues, &root.key("retry"), Some(body.retry));
+    issues.finish()?;
+    let answer = wire::RetryPreviewResult {
+        delays: delays(&retry, count),
+        retry: policy::retry_out(&retry),
+    };
+    Reply::json(200, &answer)
+}
+
+fn delays(retry: &RetryPolicy, count: u32) -> Vec<wire::RetryDelay> {
+    let mut total = 0_u64;
+    let failures = retry.max_attempts.saturating_sub(1).min(count);
+    (1..=failures)
+        .map(|n| {
+            let delay = retry.backoff(n).0;
+            total = total.saturating_add(delay);
+            wire::RetryDelay {
+                attempt: n,
+                delay_ms: delay,
+                min_ms: retry.jittered_backoff(n, 0).0,
+                max_ms: retry.jittered_backoff(n, u32::MAX).0,
+                total_ms: total,
+            }
+        })
+        .take_while(|d| retry.max_elapsed.is_none_or(|max| d.total_ms <= max.0))
+        .collect()
+}
+
+async fn metrics(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    let text = api.long_read(metrics_text).await?;
+    Ok(Reply::raw(200, TEXT, text).with("cache-control", "no-store"))
+}

@@ -1,0 +1,401 @@
+//! A node for tests: the real leader over a log in memory, with a clock that stands still until a test moves it.
+
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a test double fails by panicking"
+)]
+
+pub mod answers;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::testing::answers::answer;
+use punctual_api::access::{Credential, Login, hash, new_secret};
+use punctual_api::call::Request;
+use punctual_api::reply::Reply;
+use punctual_api::{Api, ApiConfig, Parts};
+use punctual_base::ids::{ExecutionId, TenantNo, TokenId, WorkerId};
+use punctual_base::rt::TokioRuntime;
+use punctual_base::time::{Clock, Millis, Timestamp};
+use punctual_leader::Claim;
+use punctual_leader::testing::{Cluster, PausedClock, a_claim};
+use punctual_model::access::{TokenSecret, TokenSpec};
+use punctual_model::command::admin::{AdminCommand, PutToken};
+use punctual_model::command::{Command, Envelope, Expect};
+use punctual_raft::{
+    BarrierError, Committed, Consensus, ConsensusStatus, Forward, ForwardError, MembershipError,
+    NodeAddress, PeerClock, ProposeError, Role,
+};
+
+/// Time at which every test begins: a Sunday, 2026-03-01T08:00:00Z.
+pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
+
+/// Consensus whose word is set by the test.
+#[derive(Default)]
+pub struct SaidConsensus {
+    pub status: Mutex<ConsensusStatus>,
+    /// What a read barrier answers instead of passing.
+    pub barrier: Mutex<Option<BarrierError>>,
+    /// How often a barrier was asked for.
+    pub barriers: AtomicU64,
+    /// How often members, leader or log were to be changed.
+    pub changes: AtomicU64,
+}
+
+impl Consensus for SaidConsensus {
+    fn propose(&self, _: u64, _: Bytes) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+        futures::future::ready(Err(ProposeError::Stopped)).boxed()
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>> {
+        self.barriers.fetch_add(1, Ordering::SeqCst);
+        let said = self.barrier.lock().clone();
+        futures::future::ready(said.map_or(Ok(1), Err)).boxed()
+    }
+
+    fn peer_clocks(&self) -> Vec<PeerClock> {
+        Vec::new()
+    }
+
+    fn status(&self) -> ConsensusStatus {
+        self.status.lock().clone()
+    }
+
+    fn changed(&self, _: u64) -> BoxFuture<'static, u64> {
+        futures::future::pending().boxed()
+    }
+
+    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>> {
+        match index < 1_000 {
+            true => futures::future::ready(Ok(index)).boxed(),
+            false => futures::future::pending().boxed(),
+        }
+    }
+
+    fn add_learner(
+        &self,
+        _: u64,
+        _: NodeAddress,
+    ) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        futures::future::ready(Ok(())).boxed()
+    }
+
+    fn promote(&self, _: u64) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        futures::future::ready(Ok(())).boxed()
+    }
+
+    fn remove(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        let refused = || Err(MembershipError::Refused("it is the last voter".into()));
+        futures::future::ready(if id == 1 { refused() } else { Ok(()) }).boxed()
+    }
+
+    fn transfer_leader(&self, _: Option<u64>) -> BoxFuture<'static, bool> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        futures::future::ready(true).boxed()
+    }
+
+    fn trigger_snapshot(&self) -> BoxFuture<'static, ()> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        futures::future::ready(()).boxed()
+    }
+
+    fn shutdown(&self) -> BoxFuture<'static, ()> {
+        futures::future::ready(()).boxed()
+    }
+}
+
+/// Forwards to the node that is set, or nowhere.
+#[derive(Default)]
+pub struct Wire {
+    /// The other side.
+    pub to: Mutex<Option<Arc<dyn punctual_raft::ForwardHandler>>>,
+}
+
+impl Forward for Wire {
+    fn forward(
+        &self,
+        to: u64,
+        request: Bytes,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
+        match self.to.lock().clone() {
+            Some(handler) => async move { Ok(handler.handle(1, request).await) }.boxed(),
+            None => futures::future::ready(Err(ForwardError::Unreachable(to))).boxed(),
+        }
+    }
+}
+
+/// A node with its levers.
+pub struct Node {
+    pub api: Arc<Api>,
+    /// Its leader, and the log.
+    pub cluster: Cluster,
+    pub consensus: Arc<SaidConsensus>,
+    pub wire: Arc<Wire>,
+    pub clock: Arc<PausedClock>,
+    /// Bytes left on its disk.
+    pub free: Arc<AtomicU64>,
+    login: Login,
+}
+
+impl Node {
+    /// A leader that asks nobody who they are.
+    pub fn leading() -> Self {
+        Self::with_login(Login::Off)
+    }
+
+    /// A leader.
+    pub fn with_login(login: Login) -> Self {
+        let cluster = Cluster::by_hand(START);
+        cluster.elect(0);
+        let consensus = Arc::new(SaidConsensus::default());
+        *consensus.status.lock() = leader_status();
+        let wire = Arc::new(Wire::default());
+        let free = Arc::new(AtomicU64::new(1 << 30));
+        let clock = Arc::clone(&cluster.clock);
+        Self {
+            api: api_over(&cluster, &consensus, &wire, &free, login),
+            cluster,
+            consensus,
+            wire,
+            clock,
+            free,
+            login,
+        }
+    }
+
+    /// Another API over the same leader, as when two nodes believe that they lead.
+    pub fn rival(&self) -> Arc<Api> {
+        let (cluster, consensus) = (&self.cluster, &self.consensus);
+        api_over(cluster, consensus, &self.wire, &self.free, self.login)
+    }
+
+    /// Lets time pass.
+    pub fn wait(&self, by: Millis) {
+        self.clock.move_to(self.clock.wall().plus(by));
+    }
+
+    /// Waits until the leader has done everything that is due, or has left office. Each call of the node begins so.
+    pub async fn settled(&self) {
+        let leader = &self.cluster.leaders[0];
+        while leader.in_office() != self.cluster.is_led() {
+            self.cluster.pass(1).await;
+        }
+        if leader.in_office() {
+            let corrections = leader.corrections().unwrap_or_default();
+            let until = corrections.logged(self.clock.wall());
+            leader.caught_up(until).await.expect("it is in office");
+        }
+    }
+
+    /// Leases an execution of the tenant `default`, which is the next of its queue, to worker `w` for a minute. Answers its
+    /// token.
+    pub async fn lease(&self, execution: &str) -> u64 {
+        self.settled().await;
+        let id = ExecutionId::new(execution).expect("a name");
+        let queue = {
+            let reader = self.api.replica.read();
+            let found = reader.execution(TenantNo::DEFAULT, &id).expect("reads");
+            let queue = found.expect("it is there").execution().queue;
+            reader.queues[&queue].id.clone()
+        };
+        let worker = WorkerId::new("w").expect("a name");
+        let claim = Claim {
+            lease: Millis::minutes(1),
+            ..a_claim(&worker, queue.as_str(), 1, Millis::ZERO)
+        };
+        let claimed = self.api.leader.claim(claim).await.expect("it is in office");
+        let lease = &claimed.leases[0].lease;
+        assert_eq!(lease.execution, id);
+        lease.fencing_token
+    }
+
+    /// Asks the node.
+    pub async fn ask(&self, method: &str, target: &str, body: &str) -> Answered {
+        self.ask_with(method, target, body, &[]).await
+    }
+
+    /// Every item of a list, fetched in pages of at most `size`.
+    pub async fn pages(&self, target: &str, size: usize) -> Vec<Value> {
+        let sign = if target.contains('?') { '&' } else { '?' };
+        let first = format!("{target}{sign}page_size={size}");
+        let mut page = first.clone();
+        let mut items = Vec::new();
+        for _ in 0..10_000 {
+            let mut answer = self.ask("GET", &page, "").await.must(200);
+            let found = answer.body["items"].as_array_mut().expect("items");
+            assert!(found.len() <= size, "{page}");
+            items.append(found);
+            match answer.body["next_cursor"].as_str() {
+                Some(next) => page = format!("{first}&cursor={next}"),
+                None => return items,
+            }
+        }
+        panic!("a list without an end");
+    }
+
+    /// Asks the node, with headers.
+    pub async fn ask_with(
+        &self,
+        method: &str,
+        target: &str,
+        body: &str,
+        headers: &[(&str, &str)],
+    ) -> Answered {
+        self.settled().await;
+        let request = request(method, target, body.as_bytes(), headers);
+        answer(&self.api, request).await
+    }
+}
+
+fn api_over(
+    cluster: &Cluster,
+    consensus: &Arc<SaidConsensus>,
+    wire: &Arc<Wire>,
+    free: &Arc<AtomicU64>,
+    login: Login,
+) -> Arc<Api> {
+    let clock = Arc::<PausedClock>::clone(&cluster.clock);
+    let runtime = TokioRuntime::new(tokio::runtime::Handle::current(), clock);
+    let free = Arc::clone(free);
+    Api::new(Parts {
+        leader: Arc::clone(&cluster.leaders[0]),
+        consensus: Arc::<SaidConsensus>::clone(consensus),
+        replica: cluster.replica(),
+        forward: Arc::<Wire>::clone(wire),
+        runtime: Arc::new(runtime),
+        free_bytes: Box::new(move || Some(free.load(Ordering::SeqCst))),
+        certificate_expiry: Box::new(|| None),
+        routes: crate::all(),
+        config: ApiConfig {
+            node: 1,
+            version: "0.0.0",
+            hosts: vec!["jobs.example".to_owned()],
+            login,
+            cluster: "demo".to_owned(),
+            disk_reserve: 1 << 20,
+            in_flight_max: 64,
+            waiting_max: 64,
+        },
+    })
+}
+
+fn leader_status() -> ConsensusStatus {
+    ConsensusStatus {
+        id: 1,
+        term: 1,
+        role: Role::Leader,
+        leader: Some(1),
+        running: true,
+        recovered: true,
+        ..ConsensusStatus::default()
+    }
+}
+
+/// A request as the server would read it.
+pub fn request(method: &str, target: &str, body: &[u8], headers: &[(&str, &str)]) -> Request {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let owned = |(n, v): &(&str, &str)| ((*n).to_owned(), (*v).to_owned());
+    let is_login = |(name, _): &&(&str, &str)| *name == "authorization";
+    let token = headers.iter().find(is_login);
+    let credential = token.map(|(_, text)| Credential::of_header(text).expect("a token"));
+    Request {
+        credential: credential.unwrap_or_default(),
+        method: method.into(),
+        path: path.into(),
+        query: query.into(),
+        headers: headers.iter().map(owned).collect(),
+        body: Bytes::copy_from_slice(body),
+        request_id: "test".into(),
+        began: START,
+    }
+}
+
+/// An answer, read.
+#[derive(Debug)]
+pub struct Answered {
+    pub status: u16,
+    pub body: Value,
+    pub reply: Reply,
+}
+
+impl Answered {
+    pub fn of(reply: Reply) -> Self {
+        Self {
+            status: reply.status,
+            body: serde_json::from_slice(&reply.body).unwrap_or(Value::Null),
+            reply,
+        }
+    }
+
+    /// A header's value; empty when it is not there.
+    pub fn header(&self, name: &str) -> &str {
+        self.reply.header(name).unwrap_or_default()
+    }
+
+    /// The first wrong field of a problem.
+    pub fn pointer(&self) -> &str {
+        self.body["errors"][0]["pointer"].as_str().unwrap_or("-")
+    }
+
+    /// The code of a problem; empty when the answer is not a problem.
+    pub fn code(&self) -> &str {
+        self.body["code"].as_str().unwrap_or_default()
+    }
+
+    /// Fails unless the status is `status`.
+    #[track_caller]
+    pub fn must(self, status: u16) -> Self {
+        assert_eq!(self.status, status, "{:#}", self.body);
+        self
+    }
+}
+
+/// One field of every item, as text.
+pub fn each<'a>(items: &'a [Value], field: &str) -> Vec<&'a str> {
+    let text = |item: &'a Value| item[field].as_str().unwrap_or_default();
+    items.iter().map(text).collect()
+}
+
+impl Node {
+    /// Gives the node an admin token, which it answers.
+    pub async fn first_token(&self) -> String {
+        self.settled().await;
+        let token = new_secret(self.api.runtime.as_ref()).expect("random numbers");
+        let spec = TokenSpec {
+            secrets: vec![TokenSecret {
+                hash: hash(&token),
+                until: None,
+            }],
+            roles: vec![punctual_model::access::Role::Admin],
+            tenants: None,
+            queues: None,
+            sees_payloads: true,
+            collections: Vec::new(),
+            providers: Vec::new(),
+            parent: None,
+            expires_at: None,
+        };
+        let put = AdminCommand::PutToken(PutToken {
+            token: TokenId::new("root").expect("a name"),
+            spec,
+            expect: Expect::Absent,
+        });
+        let put = Envelope::leader(Command::Admin(put));
+        self.api.leader.submit(vec![put]).await.expect("it leads");
+        token
+    }
+}

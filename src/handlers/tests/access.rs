@@ -1,0 +1,599 @@
+//! Who may make which call: every row of the table of calls, with every role, inside and outside its reach.
+
+mod several_nodes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use super::nodes::following_with;
+use super::whole::Nodes;
+use crate::testing::answers::answer;
+use crate::testing::{Answered, Node, each, request};
+use punctual_api::access::{FirstToken, Login};
+use punctual_api::routes::Route;
+
+/// Operations and who may: v(iewer), p(roducer), w(orker), o(perator), a(dmin); `*` every token, `-` everybody. Behind
+/// a `!`: not with a token that reaches only some tenants and queues. Written by hand, so that a change of a row is seen.
+const MATRIX: &[(&str, &str)] = &[
+    ("abortOperation", "poa"),
+    ("acceptClock", "a"),
+    ("addMember", "a"),
+    ("advanceClock", "a"),
+    ("backfillSchedule", "poa"),
+    ("cancelBatch", "poa"),
+    ("cancelExecution", "poa"),
+    ("claim", "wa"),
+    ("claimFromQueue", "wa"),
+    ("completeLeases", "wa"),
+    ("createBatch", "poa"),
+    ("createOperation", "poa"),
+    ("createSchedule", "poa"),
+    ("createToken", "a"),
+    ("deleteCalendar", "oa!"),
+    ("deleteChannel", "oa!"),
+    ("deleteExecution", "poa"),
+    ("deleteQueue", "oa!"),
+    ("deleteSchedule", "poa"),
+    ("deleteTenant", "a"),
+    ("discardDeadLetters", "poa"),
+    ("docs", "-"),
+    ("docsScript", "-"),
+    ("docsStyle", "-"),
+    ("drainWorker", "woa"),
+    ("explainExecution", "vpoa"),
+    ("explainExecutionByPost", "vpoa"),
+    ("explainQueue", "vpoa"),
+    ("explainQueueByPost", "vpoa"),
+    ("explainSchedule", "vpoa"),
+    ("explainScheduleByPost", "vpoa"),
+    ("failLeases", "wa"),
+    ("exchangeJwt", "-"),
+    ("redeemCode", "-"),
+    ("getSso", "-"),
+    ("getBackupStatus", "vpoa"),
+    ("getBackup", "a"),
+    ("getLog", "a"),
+    ("getBatch", "vpoa"),
+    ("getCalendar", "vpoa"),
+    ("getChain", "vpoa"),
+    ("getChannel", "vpoa"),
+    ("getQueueNotify", "vpoa"),
+    ("getTenantNotify", "vpoa"),
+    ("getCluster", "vpoa!"),
+    ("getClusterThrottle", "vpoa!"),
+    ("getExecution", "vpoa"),
+    ("getFeed", "vpoa"),
+    ("getForecast", "vpoa"),
+    ("getKey", "vpoa"),
+    ("getKeyBrake", "vpoa"),
+    ("getKeyThrottle", "vpoa"),
+    ("getKindBrake", "vpoa!"),
+    ("getKindThrottle", "vpoa!"),
+    ("getLimits", "-"),
+    ("getOperation", "vpoa"),
+    ("getOverview", "vpoa"),
+    ("getOwnToken", "*"),
+    ("getQueue", "vpoa"),
+    ("getQueueBrake", "vpoa"),
+    ("getQueueThrottle", "vpoa"),
+    ("getSchedule", "vpoa"),
+    ("getTenant", "vpoa"),
+    ("getTenantThrottle", "vpoa"),
+    ("getTzdata", "vpoa"),
+    ("groupDeadLetters", "vpoa"),
+    ("health", "-"),
+    ("home", "-"),
+    ("listAudit", "vpoa"),
+    ("listAuditChain", "vpoa!"),
+    ("listBatches", "vpoa"),
+    ("listBatchMembers", "vpoa"),
+    ("listBrakes", "vpoa!"),
+    ("listCalendarGenerations", "vpoa"),
+    ("listCalendars", "vpoa"),
+    ("listChannels", "vpoa"),
+    ("listDeadLetters", "vpoa"),
+    ("listExecutions", "vpoa"),
+    ("listGenerations", "vpoa"),
+    ("listHosts", "vpoa"),
+    ("listKeys", "vpoa"),
+    ("listOccurrences", "vpoa"),
+    ("listOperations", "vpoa"),
+    ("listPausedKinds", "vpoa!"),
+    ("listQueues", "vpoa"),
+    ("listSchedules", "vpoa"),
+    ("listTenants", "vpoa"),
+    ("listThrottles", "vpoa!"),
+    ("listTokens", "a"),
+    ("listUpcoming", "vpoa"),
+    ("listWorkers", "vpoa"),
+    ("metrics", "vpoa!"),
+    ("mintToken", "*"),
+    ("nextOccurrences", "vpoa"),
+    ("openapi", "-"),
+    ("patchSchedule", "poa"),
+    ("pauseCluster", "oa!"),
+    ("pauseKey", "oa!"),
+    ("pauseKind", "oa!"),
+    ("pauseOperation", "poa"),
+    ("pauseQueue", "oa!"),
+    ("pauseSchedule", "poa"),
+    ("pauseTenant", "oa!"),
+    ("pollEvents", "vpoa"),
+    ("createPlan", "poa!"),
+    ("createRollback", "poa!"),
+    ("applyPlan", "poa!"),
+    ("approvePlan", "oa!"),
+    ("rejectPlan", "oa!"),
+    ("reopenPlan", "oa!"),
+    ("fixDrift", "poa!"),
+    ("listResourceOperations", "vpoa!"),
+    ("getPlan", "vpoa!"),
+    ("listPlans", "vpoa!"),
+    ("listPlanChanges", "vpoa!"),
+    ("getResource", "vpoa!"),
+    ("listResources", "vpoa!"),
+    ("listResourceVersions", "vpoa!"),
+    ("listPolicies", "vpoa!"),
+    ("listProviders", "vpoa!"),
+    ("listUnmanagedJobs", "vpoa!"),
+    ("listDrift", "vpoa!"),
+    ("getControlSummary", "vpoa!"),
+    ("getResourceHealth", "vpoa!"),
+    ("steerResource", "oa!"),
+    ("acceptDrift", "poa!"),
+    ("reportStep", "wa"),
+    ("reportScan", "wa"),
+    ("requestScan", "wa"),
+    ("testPolicy", "a"),
+    ("previewRetries", "*"),
+    ("previewSchedule", "*"),
+    ("putClusterThrottle", "oa!"),
+    ("putFeed", "a"),
+    ("putCalendar", "oa!"),
+    ("putChannel", "oa!"),
+    ("putQueueNotify", "oa!"),
+    ("putTenantNotify", "oa!"),
+    ("putKey", "oa!"),
+    ("putKeyBrake", "oa!"),
+    ("putKeyThrottle", "oa!"),
+    ("putKindBrake", "oa!"),
+    ("putKindThrottle", "oa!"),
+    ("putQueue", "oa!"),
+    ("putQueueBrake", "oa!"),
+    ("putQueueThrottle", "oa!"),
+    ("putDeadLetterLimit", "oa!"),
+    ("appendLogs", "wa"),
+    ("downloadExecutionLogs", "vpoa"),
+    ("getExecutionLogs", "vpoa"),
+    ("getLogLimit", "vpoa"),
+    ("putLogLimit", "oa!"),
+    ("streamExecutionLogs", "vpoa"),
+    ("putIndexedLabels", "oa!"),
+    ("getIndexedLabels", "vpoa"),
+    ("putSchedule", "poa"),
+    ("putSchedules", "poa"),
+    ("putTenant", "a"),
+    ("putTenantThrottle", "oa!"),
+    ("putTzdata", "a"),
+    ("queueStats", "vpoa"),
+    ("readiness", "-"),
+    ("releaseLeases", "wa"),
+    ("removeMember", "a"),
+    ("renewLeases", "wa"),
+    ("replayDeadLetters", "poa"),
+    ("replayExecution", "poa"),
+    ("reportLeases", "wa"),
+    ("rescheduleExecution", "poa"),
+    ("resumeCluster", "oa!"),
+    ("resumeKey", "oa!"),
+    ("resumeKind", "oa!"),
+    ("resumeOperation", "poa"),
+    ("resumeQueue", "oa!"),
+    ("resumeSchedule", "poa"),
+    ("resumeTenant", "oa!"),
+    ("retireHost", "oa!"),
+    ("retryBatch", "poa"),
+    ("retryExecutionNow", "poa"),
+    ("revokeLeases", "oa"),
+    ("revokeToken", "*"),
+    ("rotateToken", "a"),
+    ("scheduleDays", "vpoa"),
+    ("sealBatch", "poa"),
+    ("signOffWorker", "woa"),
+    ("streamEvents", "vpoa"),
+    ("submitExecution", "poa"),
+    ("submitExecutions", "poa"),
+    ("takeSnapshot", "a"),
+    ("tenantUsage", "vpoa"),
+    ("testChannel", "oa!"),
+    ("transferLeadership", "oa!"),
+    ("triggerSchedule", "poa"),
+];
+
+const ROLES: [&str; 5] = ["viewer", "producer", "worker", "operator", "admin"];
+
+/// A node that asks for tokens, with the first one.
+pub(super) async fn guarded() -> (Node, String) {
+    let node = Node::with_login(Login::Required);
+    let root = node.first_token().await;
+    for tenant in ["a-1", "b-1"] {
+        let path = format!("/v1/tenants/{tenant}");
+        ask(&node, &root, "PUT", &path, "{}").await.must(201);
+    }
+    (node, root)
+}
+
+pub(super) async fn ask(
+    node: &Node,
+    token: &str,
+    method: &str,
+    target: &str,
+    body: &str,
+) -> Answered {
+    let bearer = format!("Bearer {token}");
+    let headers = [("authorization", bearer.as_str())];
+    node.ask_with(method, target, body, &headers).await
+}
+
+/// Creates a token; answers its secret.
+pub(super) async fn created(node: &Node, root: &str, body: &str) -> String {
+    let made = ask(node, root, "POST", "/v1/tokens", body).await.must(201);
+    made.body["secret"].as_str().unwrap().to_owned()
+}
+
+fn target(route: &Route, tenant: &str, queue: &str) -> String {
+    let filled = route
+        .pattern
+        .replace("{tenant}", tenant)
+        .replace("{queue}", queue);
+    let names = [
+        "schedule",
+        "calendar",
+        "channel",
+        "execution",
+        "operation",
+        "worker",
+        "token",
+        "key",
+        "kind",
+    ];
+    let names = names.iter().fold(filled, |path, name| {
+        path.replace(&format!("{{{name}}}"), "none")
+    });
+    names.replace("{node}", "9")
+}
+
+/// What a call came to, as far as it is about rights.
+fn verdict(answer: &Answered) -> &str {
+    match answer.code() {
+        code @ ("unauthenticated" | "forbidden") => code,
+        _ => "let in",
+    }
+}
+
+#[tokio::test]
+async fn every_call_is_let_in_or_denied_by_role_and_reach() {
+    let (node, root) = guarded().await;
+    let matrix: BTreeMap<_, _> = MATRIX.iter().copied().collect();
+    let routed: BTreeSet<_> = node.api.routes().iter().map(|route| route.id).collect();
+    assert_eq!(matrix.keys().copied().collect::<BTreeSet<_>>(), routed);
+    let mut tokens = Vec::new();
+    for role in ROLES {
+        // Other tests cover what needs the permission to read payloads.
+        let whole = format!(r#"{{"token": "{role}", "roles": ["{role}"], "payloads": true}}"#);
+        tokens.push((role, false, created(&node, &root, &whole).await));
+        if role != "admin" {
+            let bound = format!(
+                r#"{{"token": "{role}-a", "roles": ["{role}"], "payloads": true, "tenants": ["a-*"], "queues": ["a-*"]}}"#
+            );
+            tokens.push((role, true, created(&node, &root, &bound).await));
+        }
+    }
+    for route in node.api.routes().iter() {
+        let who = matrix[route.id];
+        let body = if route.body.is_some() { "{}" } else { "" };
+        let path = target(route, "a-1", "a-q");
+        let nobody = node.ask(route.method, &path, body).await;
+        let wanted = if who == "-" {
+            "let in"
+        } else {
+            "unauthenticated"
+        };
+        assert_eq!(verdict(&nobody), wanted, "{} without a token", route.id);
+        for (role, is_bound, token) in &tokens {
+            let answer = ask(&node, token, route.method, &path, body).await;
+            let has_role = matches!(who, "-" | "*") || who.contains(&role[..1]);
+            let may = has_role && !(*is_bound && who.ends_with('!'));
+            let wanted = if may { "let in" } else { "forbidden" };
+            let case = format!("{} as {role}, bound: {is_bound}: {}", route.id, answer.body);
+            assert_eq!(verdict(&answer), wanted, "{case}");
+            for (name, code) in [
+                ("{tenant}", "tenant_not_found"),
+                ("{queue}", "queue_not_found"),
+            ] {
+                if !is_bound || !route.pattern.contains(name) {
+                    continue;
+                }
+                // One that is there and one that is not: the same answer.
+                let beyond = ask(
+                    &node,
+                    token,
+                    route.method,
+                    &target(route, "b-1", "b-q"),
+                    body,
+                )
+                .await;
+                let absent = ask(
+                    &node,
+                    token,
+                    route.method,
+                    &target(route, "c-1", "c-q"),
+                    body,
+                )
+                .await;
+                assert_eq!((beyond.status, beyond.code()), (404, code), "{case}");
+                assert_eq!(beyond.body, absent.body, "{case}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_token_holds_until_it_is_revoked_or_over() {
+    let (node, root) = guarded().await;
+    let short = created(
+        &node,
+        &root,
+        r#"{"token": "s", "roles": ["viewer"], "expires_in": "1m"}"#,
+    )
+    .await;
+    let see = |token: String| {
+        let node = &node;
+        async move { ask(node, &token, "GET", "/v1/queues", "").await.status }
+    };
+    assert_eq!(see(short.clone()).await, 200);
+    node.wait(punctual_base::time::Millis::minutes(1));
+    assert_eq!(see(short).await, 401);
+    let old = created(&node, &root, r#"{"token": "r", "roles": ["viewer"]}"#).await;
+    let path = "/v1/tokens/r:rotate";
+    let new = ask(&node, &root, "POST", path, r#"{"keep_old": "1m"}"#)
+        .await
+        .must(201);
+    let new = new.body["secret"].as_str().unwrap().to_owned();
+    assert_eq!((see(old.clone()).await, see(new.clone()).await), (200, 200));
+    node.wait(punctual_base::time::Millis::minutes(1));
+    assert_eq!((see(old).await, see(new.clone()).await), (401, 200));
+    ask(&node, &root, "DELETE", "/v1/tokens/r", "")
+        .await
+        .must(204);
+    assert_eq!(see(new).await, 401);
+}
+
+#[tokio::test]
+async fn what_is_minted_may_no_more_than_its_parent_and_ends_with_it() {
+    let (node, root) = guarded().await;
+    let parent = r#"{"token": "p", "roles": ["producer", "viewer"], "tenants": ["a-*"], "expires_in": "1h"}"#;
+    let parent = created(&node, &root, parent).await;
+    for more in [
+        r#"{"roles": ["operator"]}"#,
+        r#"{"tenants": ["a*"]}"#,
+        r#"{"tenants": ["b-1"]}"#,
+        r#"{"payloads": true}"#,
+    ] {
+        let denied = ask(&node, &parent, "POST", "/v1/tokens:mint", more)
+            .await
+            .must(403);
+        assert_eq!(denied.code(), "forbidden", "{more}");
+    }
+    let less = r#"{"roles": ["viewer"], "tenants": ["a-1"]}"#;
+    let made = ask(&node, &parent, "POST", "/v1/tokens:mint", less)
+        .await
+        .must(201);
+    let child = made.body["secret"].as_str().unwrap().to_owned();
+    assert_eq!(made.body["token"]["parent"], "p");
+    let own = ask(&node, &parent, "GET", "/v1/tokens:self", "")
+        .await
+        .must(200);
+    assert_eq!(made.body["token"]["expires_at"], own.body["expires_at"]);
+    ask(&node, &child, "POST", "/v1/tokens:mint", "{}")
+        .await
+        .must(403);
+    ask(&node, &child, "DELETE", "/v1/tokens/p", "")
+        .await
+        .must(404);
+    ask(&node, &parent, "DELETE", "/v1/tokens/p", "")
+        .await
+        .must(204);
+    ask(&node, &child, "GET", "/v1/tokens:self", "")
+        .await
+        .must(401);
+}
+
+#[tokio::test]
+async fn what_a_body_names_is_held_to_the_reach_too() {
+    let (node, root) = guarded().await;
+    let bound = r#"{"token": "t", "roles": ["producer", "worker", "operator"], "tenants": ["a-*"], "queues": ["a-*"]}"#;
+    let token = created(&node, &root, bound).await;
+    let work = "/v1/tenants/a-1/executions";
+    for (method, path, body) in [
+        ("POST", work, r#"{"kind": "k", "queue": "b-q"}"#),
+        (
+            "PUT",
+            "/v1/tenants/a-1/schedules/s",
+            r#"{"queue": "b-q", "rule": {"every": "1h"}}"#,
+        ),
+        (
+            "POST",
+            "/v1/leases:claim",
+            r#"{"worker_id": "w", "queues": ["a-q", "b-q"], "wait_ms": 0}"#,
+        ),
+    ] {
+        let answer = ask(&node, &token, method, path, body).await.must(403);
+        assert_eq!(answer.code(), "queue_not_allowed", "{path}");
+    }
+    let items = r#"{"items": [{"kind": "k", "queue": "a-q"}, {"kind": "k", "queue": "b-q"}]}"#;
+    let batch = "/v1/tenants/a-1/executions:batch";
+    let answer = ask(&node, &token, "POST", batch, items).await.must(200);
+    let status = |i: usize| answer.body["items"][i]["result"]["status"].as_u64();
+    assert_eq!(
+        (status(0), status(1)),
+        (Some(201), Some(403)),
+        "{}",
+        answer.body
+    );
+    let theirs = r#"{"kind": "k", "queue": "a-q"}"#;
+    let made = ask(&node, &root, "POST", "/v1/tenants/b-1/executions", theirs).await;
+    made.must(201);
+    let claim = r#"{"worker_id": "w", "queues": ["a-q"], "wait_ms": 0, "max": 10}"#;
+    let claimed = ask(&node, &token, "POST", "/v1/leases:claim", claim).await;
+    let claimed = claimed.must(200).body;
+    assert_eq!(
+        each(claimed["leases"].as_array().unwrap(), "tenant"),
+        ["a-1"]
+    );
+    let revoke = r#"{"leases": [{"tenant": "b-1", "execution_id": "x"}]}"#;
+    ask(&node, &token, "POST", "/v1/leases:revoke", revoke)
+        .await
+        .must(404);
+    ask(&node, &token, "GET", "/v1/audit?tenant=b-1", "")
+        .await
+        .must(404);
+}
+
+#[tokio::test]
+async fn lists_show_what_the_token_reaches() {
+    let (node, root) = guarded().await;
+    for queue in ["a-q", "b-q"] {
+        let path = format!("/v1/queues/{queue}");
+        let body = r#"{"weights": {"a-1": 2, "b-1": 3}}"#;
+        ask(&node, &root, "PUT", &path, body).await.must(201);
+    }
+    let bound = r#"{"token": "t", "roles": ["viewer"], "tenants": ["a-*"], "queues": ["a-*"]}"#;
+    let token = created(&node, &root, bound).await;
+    for (path, count) in [("/v1/tenants", 1), ("/v1/queues", 1), ("/v1/audit", 2)] {
+        let answer = ask(&node, &token, "GET", path, "").await.must(200);
+        assert_eq!(
+            answer.body["items"].as_array().unwrap().len(),
+            count,
+            "{}",
+            answer.body
+        );
+        assert!(!answer.body.to_string().contains("b-"), "{}", answer.body);
+    }
+}
+
+/// Who paused the cluster, a kind or somebody's queue, and why, is for those who may read it there.
+#[tokio::test]
+async fn an_explanation_tells_no_more_than_other_calls() {
+    let (node, root) = guarded().await;
+    let bound = r#"{"token": "t", "roles": ["viewer"], "tenants": ["a-*"], "queues": ["a-*"]}"#;
+    let token = created(&node, &root, bound).await;
+    let executions = "/v1/tenants/a-1/executions";
+    for queue in ["a-q", "b-q"] {
+        let body = format!(r#"{{"kind": "k", "queue": "{queue}", "execution_id": "{queue}"}}"#);
+        let made = ask(&node, &root, "POST", executions, &body).await;
+        made.must(201);
+    }
+    let why = async |token: &str| {
+        let path = format!("{executions}/a-q:explain");
+        let answer = ask(&node, token, "GET", &path, "").await.must(200);
+        let gates = answer.body["gates"].as_array().unwrap().clone();
+        gates
+            .into_iter()
+            .filter(|gate| gate["by"].is_string() && gate["reason"] == "s3cret")
+            .count()
+    };
+    for (pause, seen) in [
+        ("/v1/queues/a-q:pause", 1),
+        ("/v1/tenants/a-1:pause", 2),
+        ("/v1/cluster:pause", 2),
+        ("/v1/kinds/k:pause", 2),
+    ] {
+        let reason = r#"{"reason": "s3cret"}"#;
+        ask(&node, &root, "POST", pause, reason).await.must(200);
+        assert_eq!(why(&token).await, seen, "{pause}");
+    }
+    assert_eq!(why(&root).await, 4);
+    for (path, code) in [
+        (
+            "/v1/tenants/a-1/executions/b-q:explain",
+            "execution_not_found",
+        ),
+        ("/v1/queues/b-q:explain", "queue_not_found"),
+    ] {
+        let others = ask(&node, &token, "GET", path, "").await;
+        assert_eq!(others.must(404).code(), code);
+    }
+}
+
+#[tokio::test]
+async fn payloads_are_shown_only_where_the_token_says_so() {
+    let (node, root) = guarded().await;
+    let schedule = r#"{"rule": {"every": "1h"}, "payload": "s3cret"}"#;
+    ask(
+        &node,
+        &root,
+        "PUT",
+        "/v1/tenants/a-1/schedules/none",
+        schedule,
+    )
+    .await
+    .must(201);
+    let work = r#"{"kind": "k", "execution_id": "none", "payload": "s3cret"}"#;
+    ask(&node, &root, "POST", "/v1/tenants/a-1/executions", work)
+        .await
+        .must(201);
+    for (name, sees) in [("blind", false), ("sees", true)] {
+        let body = format!(r#"{{"token": "{name}", "roles": ["producer"], "payloads": {sees}}}"#);
+        let token = created(&node, &root, &body).await;
+        let mut shown = BTreeSet::new();
+        for route in node.api.routes().iter() {
+            // A producer may change what it cannot read.
+            let is_read = route.method == "GET" || route.method == "PATCH";
+            if !is_read || !route.pattern.contains("{tenant}") {
+                continue;
+            }
+            let full = if route.params.iter().any(|p| p.name == "view") {
+                "?view=full"
+            } else {
+                ""
+            };
+            let path = format!("{}{full}", target(route, "a-1", "default"));
+            let body = if route.method == "PATCH" {
+                r#"{"priority": 7}"#
+            } else {
+                ""
+            };
+            let answer = ask(&node, &token, route.method, &path, body).await;
+            if answer.body.to_string().contains("s3cret") {
+                shown.insert(route.id);
+            }
+        }
+        assert_eq!(!shown.is_empty(), sees, "{name} saw payloads in {shown:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_trusts_its_callers_still_holds_tokens_to_their_rights() {
+    let node = Node::with_login(Login::Optional);
+    node.ask("PUT", "/v1/tenants/a-1", "{}").await.must(201);
+    let made = node
+        .ask(
+            "POST",
+            "/v1/tokens",
+            r#"{"token": "v", "roles": ["viewer"]}"#,
+        )
+        .await;
+    let token = made.must(201).body["secret"].as_str().unwrap().to_owned();
+    ask(&node, &token, "GET", "/v1/queues", "").await.must(200);
+    ask(&node, &token, "PUT", "/v1/queues/q", "{}")
+        .await
+        .must(403);
+    let unknown = format!("punctual_{}", "0".repeat(64));
+    ask(&node, &unknown, "GET", "/v1/queues", "")
+        .await
+        .must(401);
+}

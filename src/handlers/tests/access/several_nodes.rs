@@ -1,0 +1,104 @@
+//! Rights where a call passes more than one node.
+
+use super::*;
+use punctual_api::access::first::tend_access;
+
+#[tokio::test]
+async fn the_leader_judges_what_other_nodes_pass_on() {
+    let (leader, root) = guarded().await;
+    // A node with an empty state of its own: it knows no token, so it lets nobody in by itself.
+    let follower = following_with(&leader, "", Login::Required).await;
+    let denied = ask(&follower, &root, "PUT", "/v1/queues/q", "{}").await;
+    assert_eq!(denied.must(401).code(), "unauthenticated");
+    // One that trusts its callers passes on that it does.
+    let trusting = following_with(&leader, "", Login::Optional).await;
+    trusting.ask("PUT", "/v1/queues/q", "{}").await.must(201);
+    // What only a node may say is nothing in the mouth of a client.
+    let forged = [("credential", "vouched")];
+    let denied = leader.ask_with("PUT", "/v1/queues/q2", "{}", &forged).await;
+    denied.must(401);
+}
+
+/// Asks one of two nodes.
+async fn say(nodes: &Nodes, node: usize, token: &str, call: &str, body: &str) -> Answered {
+    let (method, target) = call.split_once(' ').unwrap();
+    let bearer = format!("Bearer {token}");
+    let headers = [("authorization", bearer.as_str())];
+    answer(
+        &nodes.apis[node],
+        request(method, target, body.as_bytes(), &headers),
+    )
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
+    let nodes = Nodes::with_login(1, Login::Required).await;
+    let told = Arc::new(Mutex::new(Vec::new()));
+    let tended = nodes.apis.iter().map(|api| {
+        let told = Arc::clone(&told);
+        let tell = Box::new(move |token: &str| told.lock().push(token.to_owned()));
+        let first = FirstToken { given: None, tell };
+        tend_access(Arc::clone(api), first)
+    });
+    let tended = futures::future::join_all(tended);
+    let calls = async {
+        nodes.cluster.pass(10_000).await;
+        let root = told.lock().clone();
+        let [root] = root.as_slice() else {
+            panic!("{} tokens were told", root.len());
+        };
+        let body = r#"{"token": "v", "roles": ["viewer"]}"#;
+        let made = say(&nodes, 1, root, "POST /v1/tokens", body)
+            .await
+            .must(201);
+        let viewer = made.body["secret"].as_str().unwrap();
+        for node in [1, 0] {
+            say(&nodes, node, viewer, "GET /v1/queues", "")
+                .await
+                .must(200);
+            say(&nodes, node, viewer, "PUT /v1/queues/q", "{}")
+                .await
+                .must(403);
+        }
+        // What a body names is judged where the call is carried out, and noted there.
+        let body = r#"{"token": "w", "roles": ["worker"], "queues": ["a"]}"#;
+        let made = say(&nodes, 0, root, "POST /v1/tokens", body)
+            .await
+            .must(201);
+        let worker = made.body["secret"].as_str().unwrap();
+        let claim = r#"{"worker_id": "w", "wait_ms": 0, "queues": ["b"]}"#;
+        say(&nodes, 1, worker, "POST /v1/leases:claim", claim)
+            .await
+            .must(403);
+        say(&nodes, 0, root, "DELETE /v1/tokens/v", "")
+            .await
+            .must(204);
+        for node in [1, 0] {
+            say(&nodes, node, viewer, "GET /v1/queues", "")
+                .await
+                .must(401);
+        }
+        // What was noted reaches the log within a minute, from either node.
+        nodes.cluster.pass(70_000).await;
+        let audit = "GET /v1/audit?object=access,token";
+        let audit = say(&nodes, 0, root, audit, "").await.must(200);
+        let items = audit.body["items"].as_array().unwrap();
+        let is = |item: &&Value, actor: &str, action: &str| {
+            item["actor"] == actor && item["action"] == action
+        };
+        let count = |actor, action| items.iter().filter(|i| is(i, actor, action)).count();
+        assert_eq!(count("admin", "token.put"), 2, "{items:#?}");
+        assert_eq!(count("admin", "token.revoke"), 1, "{items:#?}");
+        assert_eq!(count("v", "access.denied"), 2, "{items:#?}");
+        assert_eq!(count("w", "access.denied"), 1, "{items:#?}");
+        let own = say(&nodes, 1, root, "GET /v1/tokens:self", "")
+            .await
+            .must(200);
+        assert!(own.body["last_used_at"].is_string(), "{}", own.body);
+    };
+    tokio::select! {
+        _ = tended => panic!("it is tended for ever"),
+        () = calls => {}
+    }
+}

@@ -1,0 +1,143 @@
+//! Several nodes: who answers, and what is said when nobody can.
+
+use std::sync::Arc;
+
+use crate::testing::{Node, request};
+use punctual_api::access::Login;
+use punctual_api::dispatch::Origin;
+use punctual_api::forward::Forwarded;
+use punctual_api::routes::{Access, Waits};
+use punctual_raft::{NodeAddress, Role};
+
+/// A follower of `leader`, which listens under `url`.
+async fn following(leader: &Node, url: &str) -> Node {
+    following_with(leader, url, Login::Off).await
+}
+
+/// The same, which asks its callers who they are, or not.
+pub(super) async fn following_with(leader: &Node, url: &str, login: Login) -> Node {
+    leader.settled().await;
+    let node = Node::with_login(login);
+    node.cluster.depose();
+    let mut status = node.consensus.status.lock();
+    status.id = 2;
+    status.role = Role::Follower;
+    status.leader = Some(1);
+    let address = NodeAddress {
+        peer: String::new(),
+        api: url.to_owned(),
+    };
+    status.members.voters.insert(1, address);
+    drop(status);
+    *node.wire.to.lock() = Some(Arc::new(Forwarded::new(Arc::clone(&leader.api))));
+    node
+}
+
+#[tokio::test]
+async fn a_follower_passes_the_whole_request_on_and_names_the_leader() {
+    let leader = Node::leading();
+    let follower = following(&leader, "http://one:7070").await;
+    let path = "/v1/tenants/default/schedules/daily";
+    let body = r#"{"rule":{"cron":"0 9 * * *"}}"#;
+    let headers = [("if-none-match", "*")];
+    let put = follower
+        .ask_with("PUT", path, body, &headers)
+        .await
+        .must(201);
+    assert_eq!(put.header("x-leader"), "http://one:7070");
+    assert_eq!(put.header("x-outcome"), "created");
+    assert_eq!(put.header("x-request-id"), "test");
+    let again = follower
+        .ask_with("PUT", path, body, &headers)
+        .await
+        .must(412);
+    assert_eq!(again.code(), "revision_mismatch");
+    leader.ask("GET", path, "").await.must(200);
+    // The follower's own state has not seen it: a read is its own.
+    follower.ask("GET", path, "").await.must(404);
+}
+
+#[tokio::test]
+async fn a_forwarded_request_is_never_forwarded_again() {
+    let leader = Node::leading();
+    leader.cluster.depose();
+    let follower = following(&leader, "").await;
+    let answer = follower.ask("PUT", "/v1/queues/q", "{}").await.must(503);
+    assert_eq!(answer.code(), "no_leader");
+    let direct = request("PUT", "/v1/queues/q", b"{}", &[]);
+    assert_eq!(follower.api.answer(direct, Origin::Peer).await.status, 503);
+}
+
+#[tokio::test]
+async fn without_a_leader_a_write_is_refused_and_may_be_repeated() {
+    let node = Node::leading();
+    node.cluster.depose();
+    node.consensus.status.lock().leader = None;
+    let answer = node.ask("PUT", "/v1/queues/q", "{}").await.must(503);
+    assert_eq!(answer.code(), "no_leader");
+    assert_eq!(answer.body["retryable"], true);
+    assert_eq!(answer.header("retry-after"), "1");
+    let ready = node.ask("GET", "/readyz", "").await.must(503);
+    assert!(
+        ready.body["status"].as_str().unwrap().contains("leader"),
+        "{}",
+        ready.body
+    );
+}
+
+#[tokio::test]
+async fn an_unreachable_leader_is_no_leader_and_an_unknown_end_is_said() {
+    let leader = Node::leading();
+    let follower = following(&leader, "").await;
+    *follower.wire.to.lock() = None;
+    let answer = follower.ask("PUT", "/v1/queues/q", "{}").await.must(503);
+    assert_eq!(answer.code(), "no_leader");
+    let lost = punctual_validate::problem::Error::from(punctual_raft::ForwardError::Unknown(1));
+    assert_eq!(lost.code.as_str(), "outcome_unknown");
+}
+
+#[tokio::test]
+async fn calls_that_only_the_leader_can_answer_are_passed_on() {
+    let leader = Node::leading();
+    let follower = following(&leader, "http://one").await;
+    let claim = r#"{"worker_id":"w","wait_ms":0}"#;
+    let target = "/v1/queues/q/leases:claim";
+    follower.ask("POST", target, claim).await.must(200);
+    assert!(follower.api.leader.workers().is_empty());
+    let workers = follower.ask("GET", "/v1/workers", "").await.must(200);
+    assert_eq!(workers.body["items"][0]["worker_id"], "w");
+    assert_eq!(workers.header("x-leader"), "http://one");
+    // Previews and bounds need nobody.
+    let preview = r#"{"rule":{"every":"1h"}}"#;
+    let local = follower
+        .ask("POST", "/v1/schedules:preview", preview)
+        .await
+        .must(200);
+    assert_eq!(local.header("x-leader"), "");
+}
+
+#[tokio::test]
+async fn what_a_row_says_of_leading_and_waiting_is_what_happens() {
+    let leader = Node::leading();
+    let follower = following(&leader, "http://one").await;
+    let mut waiting = 0;
+    for route in follower.api.routes().iter() {
+        let path = route
+            .path_names()
+            .fold(route.pattern.to_owned(), |path, name| {
+                path.replace(&format!("{{{name}}}"), "1")
+            });
+        let answer = follower.ask(route.method, &path, "").await;
+        let is_passed_on = !answer.header("x-leader").is_empty();
+        assert_eq!(is_passed_on, route.access == Access::Leader, "{route:?}");
+        let may_ask = route.params.iter().any(|param| param.name == "wait_ms");
+        assert_eq!(may_ask, route.waits == Waits::Asked, "{route:?}");
+        if may_ask {
+            waiting += 1;
+            let path = format!("{path}?wait%5Fms=60000");
+            let answer = follower.ask(route.method, &path, "").await;
+            assert_eq!(answer.header("x-leader"), "http://one", "{route:?}");
+        }
+    }
+    assert!(waiting > 0);
+}

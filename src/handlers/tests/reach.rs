@@ -1,0 +1,258 @@
+//! What a token that reaches some queues of a tenant can do with the others: nothing, by any call.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::access::{ask, created, guarded};
+use crate::testing::{Node, each};
+use punctual_api::routes::Route;
+
+const TENANT: &str = "/v1/tenants/a-1";
+
+/// Calls below a tenant whose path names no execution and no schedule. Each is in a test: by what its body names, by what it
+/// lists, or as being about the whole tenant. A new one has to be added here, and to one of them.
+const OTHERS: &[&str] = &[
+    // Their bodies name queues, schedules or executions.
+    "createSchedule",
+    "discardDeadLetters",
+    "putSchedules",
+    "replayDeadLetters",
+    "submitExecution",
+    "submitExecutions",
+    // See `groups::permissions`.
+    "cancelBatch",
+    "createBatch",
+    "getBatch",
+    "listBatchMembers",
+    "listBatches",
+    "listHosts",
+    "retireHost",
+    "retryBatch",
+    "sealBatch",
+    // They list.
+    "groupDeadLetters",
+    "listDeadLetters",
+    "listExecutions",
+    "listSchedules",
+    // They are about the tenant: only a token for all its queues changes it, and each sees its figures.
+    "deleteCalendar",
+    "getCalendar",
+    "listCalendarGenerations",
+    "listCalendars",
+    "putCalendar",
+    "deleteChannel",
+    "getChannel",
+    "listChannels",
+    "putChannel",
+    "testChannel",
+    "getTenantNotify",
+    "putTenantNotify",
+    "getIndexedLabels",
+    "putIndexedLabels",
+    "getKey",
+    "getKeyBrake",
+    "getKeyThrottle",
+    "getTenantThrottle",
+    "listKeys",
+    "pauseKey",
+    "resumeKey",
+    "putKeyThrottle",
+    "putTenantThrottle",
+    "getTenant",
+    "deleteTenant",
+    "pauseTenant",
+    "putKey",
+    "putKeyBrake",
+    "putTenant",
+    "resumeTenant",
+    "tenantUsage",
+];
+
+/// A token with every role below admin, for all of the tenant but the queue `b-q`.
+async fn bound(node: &Node, root: &str) -> String {
+    let body = r#"{"token": "t", "roles": ["viewer", "producer", "worker", "operator"], "payloads": true,
+        "tenants": ["a-1"], "queues": ["a-*"]}"#;
+    created(node, root, body).await
+}
+
+/// An execution and a schedule of one name in a queue.
+async fn make(node: &Node, root: &str, name: &str, queue: &str) {
+    let work = json!({"execution_id": name, "kind": "k", "queue": queue, "delay": "1h", "unique": {"key": name}});
+    let path = format!("{TENANT}/executions");
+    ask(node, root, "POST", &path, &work.to_string())
+        .await
+        .must(201);
+    let schedule = json!({"queue": queue, "rule": {"every": "1h"}, "payload": name});
+    let path = format!("{TENANT}/schedules/{name}");
+    ask(node, root, "PUT", &path, &schedule.to_string())
+        .await
+        .must(201);
+}
+
+/// Both, as they are now.
+async fn seen(node: &Node, root: &str, name: &str) -> [Value; 2] {
+    let mut both = [Value::Null, Value::Null];
+    for (place, what) in both.iter_mut().zip(["executions", "schedules"]) {
+        let path = format!("{TENANT}/{what}/{name}");
+        *place = ask(node, root, "GET", &path, "").await.must(200).body;
+    }
+    both
+}
+
+fn names_object(route: &Route) -> bool {
+    route
+        .path_names()
+        .any(|name| matches!(name, "execution" | "schedule"))
+}
+
+fn body_of(route: &Route) -> &'static str {
+    match route.id {
+        "putSchedule" => r#"{"queue": "a-q", "rule": {"every": "2h"}}"#,
+        "backfillSchedule" => r#"{"from": "2026-03-01T00:00:00Z", "to": "2026-03-01T00:30:00Z"}"#,
+        "patchSchedule" => r#"{"priority": 7}"#,
+        "rescheduleExecution" => r#"{"delay": "1s"}"#,
+        _ if route.body.is_some() => "{}",
+        _ => "",
+    }
+}
+
+#[tokio::test]
+async fn what_a_path_names_in_another_queue_is_not_there() {
+    let (node, root) = guarded().await;
+    let token = bound(&node, &root).await;
+    let below = |route: &&Route| route.pattern.starts_with("/v1/tenants/{tenant}");
+    let rows: Vec<&Route> = node.api.routes().iter().filter(below).collect();
+    let others = rows.iter().filter(|route| !names_object(route));
+    let others: BTreeSet<_> = others.map(|route| route.id).collect();
+    assert_eq!(others, OTHERS.iter().copied().collect());
+    for (i, route) in rows.iter().filter(|route| names_object(route)).enumerate() {
+        let (mine, theirs) = (format!("mine-{i}"), format!("theirs-{i}"));
+        make(&node, &root, &mine, "a-q").await;
+        make(&node, &root, &theirs, "b-q").await;
+        let before = seen(&node, &root, &theirs).await;
+        let say = async |name: &str| {
+            let path = route.pattern.replace("{tenant}", "a-1");
+            let path = path
+                .replace("{execution}", name)
+                .replace("{schedule}", name);
+            ask(&node, &token, route.method, &path, body_of(route)).await
+        };
+        let denied = say(&theirs).await;
+        let id = route.id;
+        if route.method == "PUT" {
+            assert_eq!(denied.code(), "queue_not_allowed", "{id}: {}", denied.body);
+        } else {
+            let absent = say("none").await.must(404);
+            assert_eq!(denied.status, 404, "{id}: {}", denied.body);
+            assert_eq!(denied.body, absent.body, "{id}");
+        }
+        assert_eq!(seen(&node, &root, &theirs).await, before, "{id}");
+        let reached = say(&mine).await;
+        let is_about_rights = matches!(reached.status, 401 | 403 | 404);
+        assert!(!is_about_rights, "{id}: {}", reached.body);
+    }
+}
+
+#[tokio::test]
+async fn what_a_body_names_in_another_queue_is_not_there() {
+    let (node, root) = guarded().await;
+    let token = bound(&node, &root).await;
+    make(&node, &root, "mine", "a-q").await;
+    make(&node, &root, "theirs", "b-q").await;
+    let before = seen(&node, &root, "theirs").await;
+    let post = async |path: &str, body: Value| {
+        let path = format!("{TENANT}/{path}");
+        ask(&node, &token, "POST", &path, &body.to_string()).await
+    };
+    let ids = json!({"execution_ids": ["mine", "theirs", "none"]});
+    let replayed = post("dead-letters:replay", ids.clone()).await.must(200);
+    assert_eq!(replayed.body["items"][1]["result"]["status"], 404);
+    let discarded = post("dead-letters:discard", ids).await.must(200);
+    let code = |i: usize| &discarded.body["items"][i]["result"]["problem"]["code"];
+    assert_eq!(code(0), "not_final");
+    assert_eq!((code(1), code(2)), (&json!("execution_not_found"), code(1)));
+    let item = |id: &str| json!({"schedule_id": id, "queue": "a-q", "rule": {"every": "3h"}});
+    let batch = json!({"items": [item("mine"), item("theirs")]});
+    let put = post("schedules:batch", batch).await.must(200);
+    let status = |i: usize| put.body["items"][i]["result"]["status"].as_u64();
+    assert_eq!((status(0), status(1)), (Some(200), Some(403)));
+    let taken = post("schedules", item("theirs")).await.must(403);
+    assert_eq!(taken.code(), "queue_not_allowed");
+    // The holder of a unique key is in a queue of its own.
+    for (on_conflict, status) in [("reject", 409), ("replace", 409), ("return_existing", 200)] {
+        let unique = json!({"key": "theirs", "on_conflict": on_conflict});
+        let work = json!({"kind": "k", "queue": "a-q", "unique": unique});
+        let held = post("executions", work).await.must(status);
+        assert!(!held.body.to_string().contains("b-q"), "{}", held.body);
+    }
+    let unique = json!({"key": "mine", "on_conflict": "replace"});
+    let work = json!({"kind": "k", "queue": "a-q", "unique": unique});
+    post("executions", work).await.must(201);
+    assert_eq!(seen(&node, &root, "theirs").await, before);
+}
+
+#[tokio::test]
+async fn lists_of_a_tenant_leave_out_other_queues() {
+    let (node, root) = guarded().await;
+    let token = bound(&node, &root).await;
+    make(&node, &root, "mine", "a-q").await;
+    make(&node, &root, "theirs", "b-q").await;
+    for (path, name) in [("executions", "execution_id"), ("schedules", "schedule_id")] {
+        let path = format!("{TENANT}/{path}");
+        for (who, wanted) in [(&token, vec!["mine"]), (&root, vec!["theirs", "mine"])] {
+            let page = ask(&node, who, "GET", &path, "").await.must(200);
+            let items = page.body["items"].as_array().unwrap();
+            let shown: BTreeSet<_> = each(items, name).into_iter().collect();
+            assert_eq!(shown, wanted.into_iter().collect(), "{path}");
+        }
+        let asked = format!("{path}?queue=b-q");
+        let page = ask(&node, &token, "GET", &asked, "").await.must(200);
+        assert_eq!(page.body["items"], json!([]), "{asked}");
+    }
+}
+
+#[tokio::test]
+async fn dead_letters_of_other_queues_are_not_counted() {
+    let (node, root) = guarded().await;
+    let body = r#"{"token": "t", "roles": ["viewer"], "tenants": ["default"], "queues": ["a-*"]}"#;
+    let some = created(&node, &root, body).await;
+    for queue in ["a-q", "b-q"] {
+        let work = json!({"execution_id": queue, "kind": "k", "queue": queue, "retry": {"max_attempts": 1}});
+        let path = "/v1/tenants/default/executions";
+        let made = ask(&node, &root, "POST", path, &work.to_string()).await;
+        made.must(201);
+        node.lease(queue).await;
+        let revoked = json!({"leases": [{"execution_id": queue}]}).to_string();
+        let revoked = ask(&node, &root, "POST", "/v1/leases:revoke", &revoked).await;
+        assert_eq!(revoked.must(200).body["revoked"], 1);
+    }
+    for (token, queues) in [(&some, vec!["a-q"]), (&root, vec!["a-q", "b-q"])] {
+        let path = "/v1/tenants/default/dead-letters/groups";
+        let found = ask(&node, token, "GET", path, "").await.must(200);
+        let groups = found.body["items"].as_array().unwrap();
+        let mut shown = each(groups, "queue");
+        shown.sort_unstable();
+        assert_eq!(shown, queues, "{}", found.body);
+    }
+}
+
+#[tokio::test]
+async fn who_reaches_all_queues_of_a_tenant_may_pause_it() {
+    let (node, root) = guarded().await;
+    let some = bound(&node, &root).await;
+    let body = r#"{"token": "all", "roles": ["operator"], "tenants": ["a-1"]}"#;
+    let all = created(&node, &root, body).await;
+    for (method, path, body) in [
+        ("POST", ":pause", ""),
+        ("PUT", "/keys/k", r#"{"max_leased": 1}"#),
+        ("POST", "/keys/k:pause", ""),
+        ("POST", "/keys/k:resume", ""),
+        ("POST", ":resume", ""),
+    ] {
+        let path = format!("{TENANT}{path}");
+        let denied = ask(&node, &some, method, &path, body).await.must(403);
+        assert_eq!(denied.code(), "forbidden");
+        ask(&node, &all, method, &path, body).await.must(200);
+    }
+}

@@ -1,0 +1,137 @@
+//! Sessions from single sign-on as tokens. `tests/sso` tests how an identity is verified.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::access::{ask, guarded};
+use crate::sso::start_session;
+use crate::testing::Node;
+use punctual_api::access::Rights;
+use punctual_api::access::first::has_admin;
+use punctual_api::call::{Call, Request};
+use punctual_base::ids::TokenId;
+use punctual_base::time::Millis;
+use punctual_model::access::Role;
+use punctual_model::command::Actor;
+use punctual_oidc::{Grant, Identity};
+
+const NAME: &str = "ci:repo:acme/app";
+const PATH: &str = "/v1/tokens/ci%3Arepo%3Aacme%2Fapp";
+
+async fn session(node: &Node, role: Role, hours: u64) -> String {
+    let call = Call {
+        request: Request::default(),
+        path: Default::default(),
+        query: Vec::new(),
+        actor: Actor::Named(NAME.to_owned()),
+        rights: Arc::new(Rights::everything()),
+        rehearsal: None,
+    };
+    let identity = Identity {
+        name: TokenId::of_identity(NAME).unwrap(),
+        grant: Grant {
+            roles: vec![role],
+            tenants: None,
+            queues: None,
+            payloads: false,
+            collections: Vec::new(),
+            providers: Vec::new(),
+        },
+        lifetime: Duration::from_secs(hours * 3_600),
+    };
+    let reply = start_session(&node.api, &call, identity).await.unwrap();
+    let body: Value = serde_json::from_slice(&reply.body).unwrap();
+    body["secret"].as_str().unwrap().to_owned()
+}
+
+async fn status(node: &Node, secret: &str) -> u16 {
+    ask(node, secret, "GET", "/v1/tokens:self", "").await.status
+}
+
+#[tokio::test]
+async fn each_session_keeps_its_own_roles_and_expiry_under_one_name() {
+    let (node, root) = guarded().await;
+    let long = session(&node, Role::Operator, 3).await;
+    let short = session(&node, Role::Viewer, 1).await;
+    let pause = "/v1/queues/default:pause";
+    ask(&node, &short, "POST", pause, "").await.must(403);
+    ask(&node, &long, "POST", pause, "").await.must(200);
+    let audit = ask(&node, &root, "GET", "/v1/audit?object=queue", "").await;
+    assert_eq!(audit.body["items"][0]["actor"], NAME);
+    node.wait(Millis::hours(2));
+    assert_eq!(
+        (status(&node, &short).await, status(&node, &long).await),
+        (401, 200)
+    );
+    node.wait(Millis::hours(1));
+    assert_eq!(status(&node, &long).await, 401);
+}
+
+#[tokio::test]
+async fn an_admin_can_end_all_sessions_but_cannot_get_a_secret_for_the_name() {
+    let (node, root) = guarded().await;
+    let secret = session(&node, Role::Operator, 1).await;
+    ask(&node, &root, "POST", &format!("{PATH}:rotate"), "")
+        .await
+        .must(403);
+    let same = format!(r#"{{"token": "{NAME}", "roles": ["viewer"]}}"#);
+    ask(&node, &root, "POST", "/v1/tokens", &same)
+        .await
+        .must(422);
+    ask(&node, &root, "DELETE", PATH, "").await.must(204);
+    assert_eq!(status(&node, &secret).await, 401);
+}
+
+#[tokio::test]
+async fn an_admin_session_does_not_count_as_the_clusters_admin_token() {
+    let (node, _) = guarded().await;
+    let secret = session(&node, Role::Admin, 1).await;
+    assert!(has_admin(&node.api));
+    ask(&node, &secret, "DELETE", "/v1/tokens/root", "")
+        .await
+        .must(204);
+    assert!(!has_admin(&node.api));
+}
+
+#[tokio::test]
+async fn the_session_past_the_limit_replaces_the_oldest() {
+    let (node, _) = guarded().await;
+    let oldest = session(&node, Role::Worker, 1).await;
+    node.wait(Millis::secs(1));
+    let second = session(&node, Role::Worker, 1).await;
+    for _ in 2..punctual_base::limits::SESSIONS_MAX.max {
+        session(&node, Role::Worker, 1).await;
+    }
+    assert_eq!(status(&node, &oldest).await, 200);
+    session(&node, Role::Worker, 1).await;
+    assert_eq!(
+        (status(&node, &oldest).await, status(&node, &second).await),
+        (401, 200)
+    );
+}
+
+#[tokio::test]
+async fn a_node_without_an_issuer_says_what_to_configure() {
+    let (node, _) = guarded().await;
+    for (method, path, body) in [
+        ("GET", "/v1/sso", ""),
+        (
+            "POST",
+            "/v1/sso:redeem",
+            r#"{"code": "a", "code_verifier": "b"}"#,
+        ),
+        ("POST", "/v1/sso:exchange", r#"{"jwt": "a"}"#),
+    ] {
+        assert_eq!(
+            node.ask(method, path, body).await.must(409).code(),
+            "sso_not_configured"
+        );
+    }
+    let long = format!(r#"{{"jwt": "{}"}}"#, "a".repeat(40_000));
+    assert_eq!(
+        node.ask("POST", "/v1/sso:exchange", &long).await.pointer(),
+        "/jwt"
+    );
+}

@@ -1,0 +1,437 @@
+//! Calls about tokens.
+
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::access::{
+    Credential, Right, Rights, hash, is_subset, new_secret, unauthenticated,
+};
+use punctual_api::actions::{self, Purpose};
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::locks::Held;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Handler, Route, handler};
+use punctual_base::ids::TokenId;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::access::{Role, Token, TokenSecret, TokenSpec};
+use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
+use punctual_model::command::{Command, Expect};
+use punctual_validate::defaults;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+/// The rows. A secret cannot be told again, so none of them takes an `Idempotency-Key`: a repeat finds the name taken.
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    const ITEM: &str = "/v1/tokens/{token}";
+    let row = |method, pattern, id, handler: Handler, summary| {
+        Route::new(method, pattern, id, handler).says("tokens", summary)
+    };
+    let makes = |route: Route| {
+        route
+            .asks_leader()
+            .param("reason", "string", "A reason for the audit log.")
+            .gives::<wire::NewToken>(201, "The token with its secret, which is shown only once.")
+            .gives::<wire::NewToken>(200, "A dry run: the secret is empty.")
+    };
+    let none: &[Code] = &[Code::TokenNotFound];
+    vec![
+        makes(row("POST", "/v1/tokens", "createToken", handler!(create), "Creates a token."))
+            .takes::<wire::CreateToken>()
+            .refuses(&[Code::AlreadyExists, Code::QuotaReached]),
+        makes(row(
+            "POST",
+            "/v1/tokens:mint",
+            "mintToken",
+            handler!(mint),
+            "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
+        ))
+        .needs(Right::Known)
+        .may_take::<wire::CreateToken>()
+        .refuses(&[Code::AlreadyExists, Code::QuotaReached, Code::Forbidden]),
+        makes(row(
+            "POST",
+            "/v1/tokens/{token}:rotate",
+            "rotateToken",
+            handler!(rotate),
+            "Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`.",
+        ))
+        .may_take::<wire::RotateToken>()
+        .refuses(&[Code::TokenNotFound, Code::Forbidden]),
+        row("GET", "/v1/tokens", "listTokens", handler!(list), "Lists tokens by name.")
+            .needs(Right::Administer)
+            .reads()
+            .lists()
+            .gives_page::<wire::Token>("A page.")
+            .refuses(&[Code::InvalidCursor]),
+        row("GET", "/v1/tokens:self", "getOwnToken", handler!(own), "The token that the caller sent.")
+            .needs(Right::Known)
+            .reads()
+            .gives::<wire::Token>(200, "The token.")
+            .refuses(none),
+        row(
+            "DELETE",
+            ITEM,
+            "revokeToken",
+            handler!(revoke),
+            "Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived from it.",
+        )
+        .needs(Right::Known)
+        .asks_leader()
+        .param("reason", "string", "A reason for the audit log.")
+        .gives_bare(204, "Revoked.", "")
+        .refuses(none),
+    ]
+}
+
+fn shown(row: &Token) -> wire::Token {
+    wire::Token {
+        token: row.id.to_string(),
+        roles: row.spec.roles.clone(),
+        tenants: row.spec.tenants.clone(),
+        queues: row.spec.queues.clone(),
+        payloads: row.spec.sees_payloads,
+        parent: row.spec.parent.as_ref().map(ToString::to_string),
+        created_at: Some(row.created_at.into()),
+        expires_at: row.spec.expires_at.map(Into::into),
+        last_used_at: row.last_used_at.map(Into::into),
+    }
+}
+
+fn shown_with_grants(row: &Token) -> wire::Extended<wire::Token, wire::TokenGrants> {
+    let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
+    let mut grants = wire::TokenGrants::default();
+    (grants.collections, grants.providers) =
+        (listed(&row.spec.collections), listed(&row.spec.providers));
+    wire::Extended::new(shown(row), grants)
+}
+
+fn read_body(call: &Call) -> Result<(wire::CreateToken, wire::TokenGrants), Error> {
+    punctual_validate::additions::read(&call.request.body, &["/collections", "/providers"])
+}
+
+/// Adds the collections and providers that a request grants.
+fn grant(issues: &mut Issues, grants: wire::TokenGrants, spec: &mut TokenSpec) {
+    let (collections, providers) = (At::Root.key("collections"), At::Root.key("providers"));
+    spec.collections = names(issues, &collections, grants.collections).unwrap_or_default();
+    spec.providers = names(issues, &providers, grants.providers).unwrap_or_default();
+    if !spec.collections.is_empty() && spec.tenants.is_none() {
+        issues.add(
+            &collections,
+            "invalid",
+            "has no effect unless the token is limited to some tenants; add tenants",
+        );
+    }
+    if !spec.providers.is_empty() && spec.collections.is_empty() {
+        issues.add(
+            &providers,
+            "invalid",
+            "has no effect without the field `collections`; add collections",
+        );
+    }
+}
+
+/// Names and prefixes, checked.
+fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option<Vec<String>> {
+    let names = names?;
+    issues.length(at, names.len(), &limits::TOKEN_NAMES);
+    for (i, name) in names.iter().enumerate() {
+        let bare = name.strip_suffix('*').unwrap_or(name);
+        if let Err(why) = TokenId::new(bare) {
+            let detail = format!("{name:?} is not a valid name or a prefix ending in *: it {why}");
+            issues.add(&at.index(i), "invalid_name", detail);
+        }
+    }
+    Some(names)
+}
+
+/// What a body asks for, checked by itself.
+fn asked(issues: &mut Issues, body: wire::CreateToken, now: Timestamp) -> TokenSpec {
+    let root = At::Root;
+    let place = root.key("roles");
+    let mut roles = body.roles.unwrap_or_default();
+    roles.sort_unstable();
+    roles.dedup();
+    if roles.is_empty() {
+        let detail = format!("is required: one or more of {}", Role::words());
+        issues.add(&place, "required", detail);
+    }
+    let tenants = names(issues, &root.key("tenants"), body.tenants);
+    let queues = names(issues, &root.key("queues"), body.queues);
+    if roles.contains(&Role::Admin) && (tenants.is_some() || queues.is_some()) {
+        let detail = "an admin token can access everything; omit tenants and queues, or use the role operator";
+        issues.add(&place, "invalid", detail);
+    }
+    let life = body.expires_in;
+    let life = life.map(|span| issues.span(&root.key("expires_in"), span, &limits::TOKEN_LIFE_MS));
+    TokenSpec {
+        secrets: Vec::new(),
+        roles,
+        tenants,
+        queues,
+        sees_payloads: body.payloads.unwrap_or(false),
+        collections: Vec::new(),
+        providers: Vec::new(),
+        parent: None,
+        expires_at: life.map(|life| now.plus(life)),
+    }
+}
+
+fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
+    let (root, text) = (At::Root, text.unwrap_or_default());
+    match TokenId::new(text) {
+        Ok(name) => Some(name),
+        Err(_) if text.is_empty() => {
+            issues.add(
+                &root.key("token"),
+                "required",
+                "is required: a name that identifies the token in lists and in the audit log",
+            );
+            None
+        }
+        Err(why) => {
+            issues.add(&root.key("token"), "invalid_name", why.to_string());
+            None
+        }
+    }
+}
+
+async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (body, grants) = read_body(&call)?;
+    let mut issues = Issues::default();
+    let name = name_of(&mut issues, body.token.as_deref());
+    let mut spec = asked(&mut issues, body, api.leader.now());
+    grant(&mut issues, grants, &mut spec);
+    let name = issues.finish_with(name)?;
+    write(&api, &call, name, spec, Expect::Absent).await
+}
+
+async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (mut body, mut grants) = match call.request.body.trim_ascii() {
+        [] => Default::default(),
+        _ => read_body(&call)?,
+    };
+    let parent = own_token(&call)?;
+    if parent.id.is_identity() {
+        let detail = "a session from single sign-on cannot create derived tokens; use the session itself, or ask an admin for a token";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    if parent.spec.parent.is_some() {
+        let detail = "a derived token cannot create derived tokens; use its parent token";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    let given = &parent.spec;
+    body.roles.get_or_insert_with(|| given.roles.clone());
+    body.tenants = body.tenants.or_else(|| given.tenants.clone());
+    body.queues = body.queues.or_else(|| given.queues.clone());
+    let inherited = shown_with_grants(&parent).added;
+    grants.collections = grants.collections.or(inherited.collections);
+    grants.providers = grants.providers.or(inherited.providers);
+    let life = Millis(defaults::MINTED_LIFE_MS);
+    body.expires_in.get_or_insert(wire::Span(life));
+    let drawn = || format!("{}.{:08x}", parent.id, api.runtime.random_u64() >> 32);
+    let name = body.token.take().unwrap_or_else(drawn);
+    let mut issues = Issues::default();
+    let name = name_of(&mut issues, Some(&name));
+    let mut spec = asked(&mut issues, body, api.leader.now());
+    grant(&mut issues, grants, &mut spec);
+    let name = issues.finish_with(name)?;
+    if !is_within(&spec, given) {
+        let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    // The parent may have been rotated while this request waited.
+    let _no_rotation = hold_children(&api, &parent.id).await;
+    api.still_admits(&call)?;
+    let ends = [
+        spec.expires_at,
+        given.expires_at,
+        secret_end(&api, &call, &parent.id)?,
+    ];
+    spec.expires_at = ends.into_iter().flatten().min();
+    spec.parent = Some(parent.id.clone());
+    write(&api, &call, name, spec, Expect::Absent).await
+}
+
+/// Keeps minting from a token and its rotation apart, so that a rotation sees every token that the old secret minted.
+pub(super) async fn hold_children(api: &Api, parent: &TokenId) -> Held {
+    api.locks.hold(format!("children {parent}")).await
+}
+
+/// When the caller's secret ends, if a rotation has replaced it.
+fn secret_end(api: &Api, call: &Call, token: &TokenId) -> Result<Option<Timestamp>, Error> {
+    let secrets = find(api, call, token.as_str())?.spec.secrets;
+    let is_used = |secret: &&TokenSecret| call.request.credential == Credential::Token(secret.hash);
+    Ok(secrets.iter().find(is_used).and_then(|secret| secret.until))
+}
+
+/// Whether `child` allows nothing that `parent` does not.
+fn is_within(child: &TokenSpec, parent: &TokenSpec) -> bool {
+    let is_admin = parent.roles.contains(&Role::Admin);
+    let is_whole = parent.tenants.is_none() && parent.queues.is_none();
+    child
+        .roles
+        .iter()
+        .all(|role| is_admin || parent.roles.contains(role))
+        && is_subset(child.tenants.as_deref(), parent.tenants.as_deref())
+        && is_subset(child.queues.as_deref(), parent.queues.as_deref())
+        && (is_whole || is_subset(Some(&child.collections), Some(&parent.collections)))
+        && (is_whole || is_subset(Some(&child.providers), Some(&parent.providers)))
+        && (parent.sees_payloads || !child.sees_payloads)
+}
+
+async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::RotateToken = call.body_or_default()?;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let keep = body
+        .keep_old
+        .unwrap_or(wire::Span(Millis(defaults::OLD_SECRET_MS)));
+    let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
+    issues.finish()?;
+    let id = find(&api, &call, call.part("token"))?.id;
+    if id.is_identity() {
+        let detail = "a token from single sign-on cannot be rotated; revoke it, and let its holder sign in again";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    let _no_minting = hold_children(&api, &id).await;
+    let now = api.leader.now();
+    let row = find(&api, &call, id.as_str())?;
+    let mut spec = row.spec;
+    spec.secrets.truncate(1);
+    for old in &mut spec.secrets {
+        old.until = Some(now.plus(keep));
+    }
+    spec.secrets.retain(|_| keep > Millis::ZERO);
+    let reply = write(&api, &call, row.id, spec, Expect::Revision(row.revision)).await?;
+    end_children(&api, &call, &id, now.plus(keep)).await?;
+    Ok(reply)
+}
+
+/// Makes the tokens that `parent` has minted expire with its old secret: whoever has a leaked secret may have minted some.
+async fn end_children(
+    api: &Arc<Api>,
+    call: &Call,
+    parent: &TokenId,
+    end: Timestamp,
+) -> Result<(), Error> {
+    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let outlives = |row: &&Token| row.spec.parent.as_ref() == Some(parent) && row.holds(end);
+    let shorten = |row: &Token| {
+        let put = PutToken {
+            token: row.id.clone(),
+            spec: TokenSpec {
+                expires_at: Some(end),
+                ..row.spec.clone()
+            },
+            expect: Expect::Present,
+        };
+        api.envelope(call, &purpose, Command::Admin(AdminCommand::PutToken(put)))
+    };
+    let commands = api
+        .state(call)
+        .tokens
+        .values()
+        .filter(outlives)
+        .map(shorten)
+        .collect();
+    // A refusal means that the token has ended in the meantime.
+    api.carry_all(call, commands).await.map(drop)
+}
+
+/// Draws a secret, stores its hash, and tells it.
+pub(super) async fn write(
+    api: &Arc<Api>,
+    call: &Call,
+    token: TokenId,
+    mut spec: TokenSpec,
+    expect: Expect,
+) -> Result<Reply, Error> {
+    let no_source = || {
+        Error::new(
+            Code::Internal,
+            "the operating system's random number generator failed",
+        )
+    };
+    let secret = new_secret(api.runtime.as_ref()).ok_or_else(no_source)?;
+    let fresh = TokenSecret {
+        hash: hash(&secret),
+        until: None,
+    };
+    spec.secrets.insert(0, fresh);
+    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let object = format!("token {token}");
+    let command = AdminCommand::PutToken(PutToken {
+        token: token.clone(),
+        spec,
+        expect,
+    });
+    let done = actions::admin::administer(api, call, object, &purpose, command).await?;
+    let token = shown_with_grants(&find(api, call, token.as_str())?);
+    // That of a dry run would open nothing.
+    let secret = if call.rehearsal.is_some() {
+        String::new()
+    } else {
+        secret
+    };
+    let reply = Reply::json(201, &serde_json::json!({"secret": secret, "token": token}))?;
+    Ok(reply.at_index(done.index).with("cache-control", "no-store"))
+}
+
+fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
+    let now = api.leader.now();
+    let resident = api.state(call);
+    let row = resident.tokens.get(name).filter(|row| row.holds(now));
+    row.cloned().ok_or_else(not_found)
+}
+
+fn not_found() -> Error {
+    Error::new(
+        Code::TokenNotFound,
+        "no token has this name; it may have expired",
+    )
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let now = api.leader.now();
+    let resident = api.replica.resident();
+    let live = resident.tokens.values().filter(|row| row.holds(now));
+    page_of(
+        &query,
+        live.map(|row| (row.id.as_str(), shown_with_grants(row))),
+    )
+}
+
+fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
+    let none = || {
+        unauthenticated(
+            "this endpoint works on the caller's own token, but the request has no token",
+        )
+    };
+    call.rights.token.clone().ok_or_else(none)
+}
+
+async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &shown_with_grants(own_token(&call)?.as_ref()))
+}
+
+/// Whether a caller may end a token: an admin any, others their own and what they minted.
+fn may_end(rights: &Rights, row: &Token) -> bool {
+    let is_own = |own: &Arc<Token>| own.id == row.id || row.spec.parent.as_ref() == Some(&own.id);
+    rights.may(Right::Administer) || rights.token.as_ref().is_some_and(is_own)
+}
+
+async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let row = find(&api, &call, call.part("token"))?;
+    if !may_end(&call.rights, &row) {
+        return Err(not_found());
+    }
+    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let object = format!("token {}", row.id);
+    let command = AdminCommand::RevokeToken(RevokeToken { token: row.id });
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
+    Ok(Reply::empty().at_index(done.index))
+}

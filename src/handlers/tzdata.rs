@@ -1,0 +1,132 @@
+//! Calls about zone data.
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use super::{moves, written_reply};
+use punctual_api::Api;
+use punctual_api::call::Call;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::Revision;
+use punctual_base::rule::ZoneRelease;
+use punctual_base::width;
+use punctual_calendar::ZoneData;
+use punctual_model::command::schedules::PutZones;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/tzdata", "getTzdata", handler!(get))
+            .says("calendars", "Shows which time zone data is active.").reads().narrows()
+            .gives::<wire::Tzdata>(200, "The active release."),
+        Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put))
+            .says("calendars", "Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that \
+                would change.")
+            .writes().param("cursor", "string", moves::CURSOR)
+            .takes::<wire::PutTzdata>()
+            .gives::<wire::Tzdata>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .refuses(&[Code::Contended, Code::InvalidCursor]),
+    ]
+}
+
+fn shown(api: &Api, call: &Call, moves: Option<wire::Moves>) -> (wire::Tzdata, Revision) {
+    let reader = api.state(call);
+    let (zones, active) = (
+        api.compiler.zones(&reader.almanac),
+        reader.almanac.zones.active.as_ref(),
+    );
+    let revision = active.map(|v| v.revision).unwrap_or_default();
+    let shown = wire::Tzdata {
+        release: zones.release().to_owned(),
+        zones: width::to_u64(zones.names().count()),
+        activated_at: active.map(|v| v.since.into()),
+        bundled: ZoneData::bundled().release().to_owned(),
+        replanning: revision > reader.cluster.replanned,
+        moves,
+    };
+    (shown, revision)
+}
+
+fn check_name(issues: &mut Issues, at: &At<'_>, name: &str) {
+    issues.length(at, name.len(), &limits::NAME_CHARACTERS);
+    if !name
+        .bytes()
+        .all(|b| b.is_ascii_alphanumeric() || b"/_+-.".contains(&b))
+    {
+        issues.add(
+            at,
+            "invalid",
+            "write the name with letters, digits and / _ + - . only",
+        );
+    }
+}
+
+/// The release that a request makes of the active one.
+fn release(body: &wire::PutTzdata, active: &ZoneData) -> Result<ZoneRelease, Error> {
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let zones = root.key("zones");
+    check_name(&mut issues, &root.key("release"), &body.release);
+    issues.length(&zones, body.zones.len(), &limits::ZONES);
+    let mut files = Vec::new();
+    for (name, text) in &body.zones {
+        let at = zones.key(name);
+        check_name(&mut issues, &at, name);
+        match BASE64_STANDARD.decode(text) {
+            Ok(bytes) => {
+                issues.length(&at, bytes.len(), &limits::ZONE_FILE_BYTES);
+                files.push((name.clone(), bytes));
+            }
+            Err(_) => issues.add(
+                &at,
+                "invalid",
+                "is not base64: encode the TZif file, without line breaks",
+            ),
+        }
+    }
+    std::mem::take(&mut issues).finish()?;
+    let release = active.updated(&body.release, &files);
+    match &release {
+        Ok(all) => issues.length(
+            &zones,
+            all.zones.iter().map(|(_, names)| names.len()).sum(),
+            &limits::ZONES,
+        ),
+        Err(error) => {
+            let detail = format!(
+                "is not a TZif file ({}); send the output of zic",
+                error.detail
+            );
+            issues.add(&zones.key(&error.name), "time_zone_unreadable", detail);
+        }
+    }
+    issues.finish_with(release.ok())
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (body, query): (wire::PutTzdata, _) = (call.body()?, moves::query(&call)?);
+    let purpose = api.purpose(&call, None)?;
+    let _turn = api.locks.hold("tzdata".to_owned()).await;
+    let almanac = Arc::clone(&api.state(&call).almanac);
+    let seen = almanac
+        .zones
+        .active
+        .as_ref()
+        .map(|v| v.revision)
+        .unwrap_or_default();
+    let release = api.long_read(move |api| release(&body, &api.compiler.zones(&almanac)));
+    let command = PutZones {
+        release: Arc::new(release.await?),
+        seen,
+    };
+    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let moves = moves::of_dry_run(&api, &call, query, None).await?;
+    written_reply(&done, &shown(&api, &call, moves))
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &shown(&api, &call, None).0)
+}

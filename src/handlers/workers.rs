@@ -1,0 +1,177 @@
+//! Calls about workers.
+
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::access::Right;
+use punctual_api::access::reach::workers_of;
+use punctual_api::actions::Purpose;
+use punctual_api::call::Call;
+use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::leases::EVERY_QUEUE;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::WorkerId;
+use punctual_leader::WorkerSeen;
+use punctual_leader::workers::LeaseScope;
+use punctual_model::command::Command;
+use punctual_model::command::admin::{AdminCommand, NoteAccess};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/workers", "listWorkers", handler!(list))
+            .says(
+                "workers",
+                "Lists the workers seen since the current leader was elected, by id.",
+            )
+            .asks_leader()
+            .needs(Right::Read)
+            .narrows()
+            .lists()
+            .gives_page::<wire::Worker>("A page.")
+            .refuses(&[Code::InvalidCursor]),
+        Route::new(
+            "POST",
+            "/v1/workers/{worker}:drain",
+            "drainWorker",
+            handler!(drain),
+        )
+        .says("workers", "Drains a worker: asks it to stop claiming work.")
+        .asks_leader()
+        .needs(Right::SignOff)
+        .narrows()
+        .gives::<wire::Worker>(200, "The worker.")
+        .refuses(&[Code::WorkerNotFound]),
+        Route::new(
+            "DELETE",
+            "/v1/workers/{worker}",
+            "signOffWorker",
+            handler!(sign_off),
+        )
+        .says(
+            "workers",
+            "Signs a worker off: ends its polls and releases its leases without using an attempt.",
+        )
+        .asks_leader()
+        .needs(Right::SignOff)
+        .narrows()
+        .gives::<wire::SignedOff>(200, "How many leases were released.")
+        .refuses(&[Code::WorkerNotFound]),
+    ]
+}
+
+fn shown(seen: &WorkerSeen) -> wire::Worker {
+    let kinds = seen.takes.kinds.as_ref();
+    let queues = seen.queues.iter().map(ToString::to_string);
+    wire::Worker {
+        worker_id: seen.worker.to_string(),
+        queues: match seen.has_claimed && seen.queues.is_empty() {
+            true => vec![EVERY_QUEUE.to_owned()],
+            false => queues.collect(),
+        },
+        first_seen_at: Some(seen.first_seen_at.into()),
+        last_seen_at: Some(seen.last_seen_at.into()),
+        leased: seen.leased,
+        polling: seen.polling,
+        draining: seen.draining,
+        labels: seen.takes.labels.clone(),
+        kinds: kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
+    }
+}
+
+fn worker(call: &Call) -> Result<WorkerId, Error> {
+    WorkerId::new(call.part("worker"))
+        .map_err(|why| Error::parameter("path:worker", format!("the name {why}")))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let seen = workers_of(&api, &call.rights, None);
+    // Tenants may use the same worker id, and a cursor needs distinct names.
+    let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
+    let all = namesakes.flat_map(|same| same.iter().enumerate());
+    let named = |(n, seen): (usize, &WorkerSeen)| match n {
+        0 => (seen.worker.to_string(), shown(seen)),
+        _ => (format!("{}\0{n:05}", seen.worker), shown(seen)),
+    };
+    page_of(&query, all.map(named))
+}
+
+fn not_found(worker: &WorkerId) -> Error {
+    let detail = format!(
+        "the current leader has seen no worker {worker} that this token can access; list workers with GET /v1/workers"
+    );
+    Error::new(Code::WorkerNotFound, detail)
+}
+
+/// The workers with this id that the caller may stop. Only operators may stop a node's built-in worker.
+fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<WorkerSeen> {
+    let mut found = workers_of(api, &call.rights, Some(worker));
+    found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
+    // A worker that stops itself must not stop the workers of tenants that use the same id.
+    let own = call.rights.owner();
+    if found.iter().any(|seen| seen.owner == own) {
+        found.retain(|seen| seen.owner == own);
+    }
+    found
+}
+
+async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let worker = worker(&call)?;
+    let mut found = stoppable(&api, &call, &worker);
+    if call.rehearsal.is_none() {
+        found.retain(|seen| {
+            api.leader
+                .drain_worker(&(worker.clone(), seen.owner.clone()))
+        });
+    }
+    let seen = found.first().ok_or_else(|| not_found(&worker))?;
+    if call.rehearsal.is_none() && call.rights.token.is_some() && !seen.draining {
+        let note = AdminCommand::NoteAccess(NoteAccess {
+            used: Vec::new(),
+            denied: Vec::new(),
+            drained: vec![worker],
+        });
+        // The drain has happened even if its record cannot be written, as during a rolling upgrade.
+        let purpose = Purpose::unkeyed(None);
+        let _best_effort = api.carry(&call, &purpose, Command::Admin(note)).await;
+    }
+    let drained = wire::Worker {
+        draining: true,
+        ..shown(seen)
+    };
+    Reply::json(200, &drained)
+}
+
+async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let worker = worker(&call)?;
+    let found = stoppable(&api, &call, &worker);
+    // A worker that this leader has not seen may still hold leases from the previous one.
+    if found.is_empty() && !api.leader.find_workers(Some(&worker), |_| true).is_empty() {
+        return Err(not_found(&worker));
+    }
+    let (scope, held) = {
+        let reader = api.state(&call);
+        let scope = LeaseScope {
+            tenants: call.rights.tenants_of(&reader),
+            queues: call.rights.queues_of(&reader),
+        };
+        let keys = reader.held.get(&worker).into_iter().flatten();
+        let leases = keys.filter_map(|key| reader.leases.get(key));
+        let held = leases.filter(|lease| scope.covers(lease)).count();
+        (scope, held)
+    };
+    let owners = found.into_iter().map(|seen| seen.owner).collect();
+    let released = match call.rehearsal {
+        None => api.leader.sign_off(worker.clone(), owners, scope).await?,
+        Some(_) => u32::try_from(held).unwrap_or(u32::MAX),
+    };
+    let answer = wire::SignedOff {
+        worker_id: worker.to_string(),
+        released,
+    };
+    Reply::json(200, &answer)
+}

@@ -1,0 +1,445 @@
+//! A connection whose silences have deadlines.
+//!
+//! Purpose: tell an idle connection from a slow head and from a peer that does not read, each with a deadline of its own;
+//! see the peer's end whatever it sent before; deliver refusals whole. Callers: `server`.
+//! Invariants:
+//! 1. While a request is in hand or its answer on its way there is no deadline on reading (its body has one in `reading`).
+//! 2. Hyper is given one request at a time, so its buffer is empty while it answers, and the socket is watched.
+
+use std::future::Future;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep};
+
+use crate::ServerConfig;
+use crate::connections::Connection;
+use crate::framing::Framing;
+use crate::reading::unread_head;
+
+/// Most bytes that are taken from a peer behind its request.
+const AHEAD_MAX: usize = 64 * 1024;
+/// Most bytes of a refused request that are read on for.
+const LINGER_BYTES: usize = 64 << 20;
+
+#[derive(Debug)]
+pub(super) struct Timed<S> {
+    inner: S,
+    connection: Arc<Connection>,
+    config: ServerConfig,
+    /// The request that arrives or is in hand.
+    framing: Framing,
+    /// Requests before it.
+    number: u64,
+    /// What came behind it.
+    ahead: BytesMut,
+    /// Nothing comes behind `ahead`.
+    is_ended: bool,
+    silence: Deadline,
+    unread: Deadline,
+    /// What is left of the answer to a head that hyper could not read.
+    refusal: Option<Bytes>,
+    linger: Option<Linger>,
+}
+
+/// A refused request that is read on for.
+#[derive(Debug)]
+struct Linger {
+    until: Pin<Box<Sleep>>,
+    left: usize,
+}
+
+impl<S> Timed<S> {
+    pub(super) fn new(inner: S, connection: Arc<Connection>, config: ServerConfig) -> Self {
+        Self {
+            inner,
+            connection,
+            config,
+            framing: Framing::default(),
+            number: 0,
+            ahead: BytesMut::new(),
+            is_ended: false,
+            silence: Deadline::default(),
+            unread: Deadline::default(),
+            refusal: None,
+            linger: None,
+        }
+    }
+
+    /// The deadline for the silence that goes on now; `None` while a request is in hand.
+    fn allowed(&self) -> Option<Duration> {
+        match (self.framing.is_head(), self.framing.is_begun()) {
+            (false, _) => None,
+            (true, true) => Some(self.config.head),
+            (true, false) if self.number == 0 => Some(self.config.first_byte),
+            (true, false) => Some(self.config.idle),
+        }
+    }
+
+    /// Begins the next request, if the answer to this one is delivered.
+    fn turns_to_next(&mut self) -> bool {
+        let ended = self.connection.ended();
+        if ended == self.number {
+            return false;
+        }
+        self.number = ended;
+        self.framing = Framing::default();
+        self.silence.is_set = false;
+        true
+    }
+
+    /// Gives hyper what of `buffer` belongs to the request, and keeps the rest.
+    fn hand_over(&mut self, buffer: &mut ReadBuf<'_>, before: usize) {
+        let was_begun = self.framing.is_begun();
+        let came = buffer.filled_mut().get_mut(before..).unwrap_or_default();
+        let taken = self.framing.take(came);
+        if let Some(rest) = came.get(taken..).filter(|rest| !rest.is_empty()) {
+            self.ahead.extend_from_slice(rest);
+        }
+        buffer.set_filled(before + taken);
+        if !was_begun && self.framing.is_begun() {
+            self.silence.is_set = false;
+            self.connection.began_head();
+        }
+    }
+}
+
+/// One timer for the life of a connection: moving it ahead takes no lock, as a new one for each request would.
+#[derive(Debug, Default)]
+struct Deadline {
+    timer: Option<Pin<Box<Sleep>>>,
+    is_set: bool,
+}
+
+impl Deadline {
+    /// Sets it `allowed` ahead, unless it is set.
+    fn expired(&mut self, allowed: Duration, context: &mut Context<'_>) -> bool {
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(allowed)));
+        if !std::mem::replace(&mut self.is_set, true) {
+            timer.as_mut().reset(Instant::now() + allowed);
+        }
+        timer.as_mut().poll(context).is_ready()
+    }
+}
+
+fn timed_out(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, what)
+}
+
+impl<S: AsyncRead + Unpin> Timed<S> {
+    /// Reads what comes behind the request in hand, to see the peer's end.
+    fn watch(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let watched = self.read_ahead(context);
+        // With nothing in hand the socket wakes us, and a second turn for each request is spared.
+        if !self.ahead.is_empty() {
+            self.connection.reads(context.waker());
+        }
+        watched
+    }
+
+    fn read_ahead(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let waits = self.connection.waits();
+        let mut space = [MaybeUninit::uninit(); 4_096];
+        while !self.is_ended {
+            if self.ahead.len() >= AHEAD_MAX {
+                // Its end could not be seen any more, and work would be granted to nobody.
+                return match waits {
+                    true => Poll::Ready(Err(io::Error::other(
+                        "closed the connection: the client sent too much data before it had the response to its previous request",
+                    ))),
+                    false => Poll::Pending,
+                };
+            }
+            let mut more = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut self.inner).poll_read(context, &mut more))?;
+            self.is_ended = more.filled().is_empty();
+            self.ahead.extend_from_slice(more.filled());
+        }
+        // Requests that it sent before its end are answered, unless that takes a while.
+        match waits || self.ahead.is_empty() {
+            true => Poll::Ready(Ok(())),
+            false => Poll::Pending,
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Timed<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.framing.is_complete() && !this.turns_to_next() {
+            return this.watch(context);
+        }
+        let before = buffer.filled().len();
+        if !this.ahead.is_empty() {
+            let ahead = this
+                .ahead
+                .split_to(this.ahead.len().min(buffer.remaining()));
+            let rest = std::mem::take(&mut this.ahead);
+            buffer.put_slice(&ahead);
+            this.hand_over(buffer, before);
+            this.ahead.unsplit(rest);
+            return Poll::Ready(Ok(()));
+        }
+        if this.is_ended {
+            return Poll::Ready(Ok(()));
+        }
+        if let Poll::Ready(result) = Pin::new(&mut this.inner).poll_read(context, buffer) {
+            this.hand_over(buffer, before);
+            return Poll::Ready(result);
+        }
+        match this.allowed() {
+            Some(allowed) if this.silence.expired(allowed, context) => {
+                Poll::Ready(Err(timed_out("the client sent nothing for too long")))
+            }
+            _ => Poll::Pending,
+        }
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Timed<S> {
+    fn written<T>(
+        &mut self,
+        poll: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        if poll.is_ready() {
+            self.unread.is_set = false;
+            return poll;
+        }
+        if self.unread.expired(self.config.write, context) {
+            return Poll::Ready(Err(timed_out("the client is not reading its response")));
+        }
+        Poll::Pending
+    }
+
+    /// Hyper answers a head that it cannot read by itself, and without a body. The caller gets a problem like any other.
+    fn poll_refuse(&mut self, answer: &[u8], context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let is_lenient = self.framing.is_broken();
+        let mut left = match self.refusal.take() {
+            Some(left) => left,
+            None => unread_head(answer, is_lenient),
+        };
+        while !left.is_empty() {
+            let poll = Pin::new(&mut self.inner).poll_write(context, &left);
+            match self.written(poll, context) {
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(written) => left.advance(written?),
+                Poll::Pending => {
+                    self.refusal = Some(left);
+                    return Poll::Pending;
+                }
+            }
+        }
+        self.refusal = Some(left);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Whether no request was made of the head that hyper answers now.
+    fn is_unread(&self) -> bool {
+        self.connection.begun() == self.number
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Timed<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.is_unread() {
+            return this.poll_refuse(bytes, context).map_ok(|()| bytes.len());
+        }
+        let poll = Pin::new(&mut this.inner).poll_write(context, bytes);
+        this.written(poll, context)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        if this.is_unread() {
+            let all = slices.iter().map(|slice| slice.len()).sum();
+            let head = slices.first().map_or(&[][..], |slice| slice);
+            return this.poll_refuse(head, context).map_ok(|()| all);
+        }
+        let poll = Pin::new(&mut this.inner).poll_write_vectored(context, slices);
+        this.written(poll, context)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let poll = Pin::new(&mut this.inner).poll_flush(context);
+        if poll.is_ready() {
+            this.connection.delivered();
+            // Hyper reads again only when it is woken, so the idle time begins here.
+            if this.framing.is_complete()
+                && this.turns_to_next()
+                && this.silence.expired(this.config.idle, context)
+            {
+                context.waker().wake_by_ref();
+            }
+        }
+        this.written(poll, context)
+    }
+
+    /// A refusal is lost when the socket closes while its request still arrives, because the system then resets the
+    /// connection. So the rest is read for a while.
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.linger.is_none() {
+            ready!(Pin::new(&mut this.inner).poll_shutdown(context))?;
+        }
+        if this.is_ended || this.framing.is_complete() || !this.framing.is_begun() {
+            return Poll::Ready(Ok(()));
+        }
+        let until = Instant::now() + this.config.linger;
+        let linger = this.linger.get_or_insert_with(|| Linger {
+            until: Box::pin(tokio::time::sleep_until(until)),
+            left: LINGER_BYTES,
+        });
+        let mut space = [0; 16_384];
+        while linger.left > 0 && linger.until.as_mut().poll(context).is_pending() {
+            let mut rest = ReadBuf::new(&mut space);
+            let read = ready!(Pin::new(&mut this.inner).poll_read(context, &mut rest));
+            if read.is_err() || rest.filled().is_empty() {
+                break;
+            }
+            linger.left = linger.left.saturating_sub(rest.filled().len());
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+    use crate::connections::{Connections, Exchange, Opened, Work};
+
+    fn config() -> ServerConfig {
+        ServerConfig {
+            first_byte: Duration::from_secs(5),
+            head: Duration::from_secs(2),
+            idle: Duration::from_secs(60),
+            ..ServerConfig::default()
+        }
+    }
+
+    struct Link {
+        all: Arc<Connections>,
+        opened: Opened,
+        timed: Timed<tokio::io::DuplexStream>,
+        far: tokio::io::DuplexStream,
+    }
+
+    fn link(buffer: usize) -> Link {
+        let (near, far) = tokio::io::duplex(buffer);
+        let all = Arc::new(Connections::default());
+        let opened = all.open();
+        let timed = Timed::new(near, Arc::clone(&opened), config());
+        Link {
+            all,
+            opened,
+            timed,
+            far,
+        }
+    }
+
+    impl Link {
+        fn begin(&self) -> Exchange {
+            Exchange::new(Arc::clone(&self.opened), Arc::clone(&self.all))
+        }
+
+        /// Reads until nothing comes for a while.
+        async fn seen(&mut self) -> String {
+            let mut seen = Vec::new();
+            let reading = self.timed.read_to_end(&mut seen);
+            let _it_goes_on = tokio::time::timeout(Duration::from_secs(1), reading).await;
+            String::from_utf8(seen).unwrap()
+        }
+
+        async fn silent_for(&mut self) -> u64 {
+            let began = Instant::now();
+            let error = self.timed.read_u8().await.expect_err("a deadline");
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+            began.elapsed().as_secs()
+        }
+    }
+
+    const GET: &str = "GET / HTTP/1.1\r\n\r\n";
+
+    #[tokio::test(start_paused = true)]
+    async fn first_byte_head_and_idle_have_their_own_deadlines() {
+        let mut link = link(64);
+        assert_eq!(link.silent_for().await, 5);
+        link.far.write_all(b"GET").await.unwrap();
+        let mut buffer = [0; 8];
+        assert_eq!(link.timed.read(&mut buffer).await.unwrap(), 3);
+        assert_eq!(link.silent_for().await, 2);
+        link.far.write_all(&GET.as_bytes()[3..]).await.unwrap();
+        assert_eq!(link.seen().await, GET[3..]);
+        drop(link.begin());
+        link.timed.flush().await.unwrap();
+        assert_eq!(link.silent_for().await, 60);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_in_hand_has_no_deadline_on_reading_and_the_next_one_waits() {
+        let mut link = link(64);
+        link.far.write_all(GET.repeat(2).as_bytes()).await.unwrap();
+        assert_eq!(link.seen().await, GET);
+        let in_hand = link.begin();
+        let waited = tokio::time::timeout(Duration::from_secs(3_600), link.timed.read_u8());
+        assert!(waited.await.is_err());
+        drop(in_hand);
+        link.timed.flush().await.unwrap();
+        assert_eq!(link.seen().await, GET);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_a_peer_is_seen_behind_what_it_sent_ahead() {
+        let mut link = link(64);
+        link.far.write_all(GET.as_bytes()).await.unwrap();
+        assert_eq!(link.seen().await, GET);
+        let waiting = link.begin();
+        waiting.work(Work::Waits);
+        link.far.write_all(b"\r\n").await.unwrap();
+        let mut buffer = [0; 8];
+        let goes_on = tokio::time::timeout(Duration::from_secs(60), link.timed.read(&mut buffer));
+        assert!(goes_on.await.is_err(), "it is still there");
+        link.far.shutdown().await.unwrap();
+        assert_eq!(link.timed.read(&mut buffer).await.unwrap(), 0, "its end");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_that_does_not_read_is_given_up() {
+        let mut link = link(4);
+        let _in_hand = link.begin();
+        let error = link
+            .timed
+            .write_all(&[0; 64])
+            .await
+            .expect_err("a deadline");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+}

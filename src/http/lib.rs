@@ -1,0 +1,436 @@
+//! The HTTP server of a node: connections, TLS, timeouts and limits. It passes complete requests to the API.
+//!
+//! Invariants:
+//! 1. Every wait has a timeout: the first byte, the headers, the body, an idle connection, and a client that does not read.
+//! 2. Connections, requests in progress, waiting requests and buffered bytes have limits. At a limit, a client that keeps the
+//!    node waiting is disconnected; if there is none, the new request is told when to retry.
+//! 3. When a client disconnects, the future of its request is dropped, even if it sent more data after the request.
+//! 4. A request counts as in progress only once all of it has arrived.
+
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
+mod connections;
+mod deadline;
+mod framing;
+mod reading;
+mod streams;
+pub mod tls;
+
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Version, header};
+use axum::response::Response;
+use hyper::StatusCode;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::tls::Tls;
+use connections::{Connection, Connections, Exchange, Work};
+use deadline::Timed;
+use punctual_api::Api;
+use punctual_api::dispatch::Origin;
+use punctual_api::reply::{Pieces, Reply};
+use punctual_api::shares::{PerCaller, Pool, Slot};
+use punctual_base::rt;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::limits;
+use reading::Manner;
+
+/// What the system holds of an answer that its reader has not taken. More would hide for minutes whether a slow one reads.
+const SEND_BUFFER: u32 = 256 * 1024;
+/// Longest head of a request.
+const HEAD_BYTES: u32 = 64 * 1024;
+/// Places for calls that are answered in any case.
+const RESERVED: usize = 256;
+/// A list is held as rows and as text while it is made.
+const LIST_BYTES: usize = 3 * limits::PAGE_BYTES.longest();
+
+/// The first byte of a client that speaks TLS.
+const HANDSHAKE: u8 = 22;
+
+/// Deadlines and bounds of a server.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerConfig {
+    /// Open connections. For one more, the one that was quiet for longest is closed.
+    pub connections_max: usize,
+    /// From accept to the first byte. A TLS handshake before it may take as long.
+    pub first_byte: Duration,
+    /// From the first byte of a request to the end of its head.
+    pub head: Duration,
+    /// For the first megabyte of a body, and for each that follows.
+    pub body: Duration,
+    /// From the last byte of an answer to the next request.
+    pub idle: Duration,
+    /// Without progress while an answer is written.
+    pub write: Duration,
+    /// For the rest of a request that was refused, so that its caller gets to read why.
+    pub linger: Duration,
+    /// For requests in hand after the stop.
+    pub drain: Duration,
+}
+
+impl Default for ServerConfig {
+    fn default() -> Self {
+        Self {
+            connections_max: 20_000,
+            first_byte: Duration::from_secs(10),
+            head: Duration::from_secs(10),
+            body: Duration::from_secs(30),
+            idle: Duration::from_secs(90),
+            write: Duration::from_secs(30),
+            linger: Duration::from_secs(10),
+            drain: Duration::from_secs(10),
+        }
+    }
+}
+
+/// What the requests of a server share.
+struct Shared {
+    api: Arc<Api>,
+    tls: Option<Arc<Tls>>,
+    config: ServerConfig,
+    connections: Arc<Connections>,
+    in_flight: Arc<Pool>,
+    waiting: Arc<Pool>,
+    reserved: Arc<Pool>,
+    /// Connections with a request in progress, which cannot be closed to make room for others.
+    busy: Arc<Pool>,
+    buffers: PerCaller,
+}
+
+impl Shared {
+    /// A place for a request that is there.
+    fn place(&self, manner: Manner, share: Option<&Arc<str>>) -> Result<Slot, Error> {
+        let places = match manner.waits {
+            true => &self.waiting,
+            false => &self.in_flight,
+        };
+        places.take(share).or_else(|full| match manner.is_vital {
+            true => self.reserved.take(share),
+            false => Err(full),
+        })
+    }
+
+    /// Counts memory against a tenant's share, so that its large bodies and lists leave room for those of others.
+    async fn buffer(
+        &self,
+        share: Option<&Arc<str>>,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
+        match share.filter(|_| bytes > reading::SMALL_BODY) {
+            Some(share) => self.buffers.take(share, bytes).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+/// Listens for clients.
+///
+/// # Errors
+/// What the system says.
+pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    rt::listen(address, Some(SEND_BUFFER))
+}
+
+/// Serves until `stop` resolves, then finishes what is in hand and returns. With `tls` it speaks HTTPS only.
+pub async fn serve(
+    api: Arc<Api>,
+    (listener, tls): (TcpListener, Option<Arc<Tls>>),
+    config: ServerConfig,
+    stop: impl Future<Output = ()> + Send,
+) {
+    let shared = Arc::new(Shared {
+        in_flight: Pool::new("requests in progress", api.config.in_flight_max),
+        waiting: Pool::new("waiting requests", api.config.waiting_max),
+        reserved: Pool::new("extra health checks and lease reports", RESERVED),
+        busy: Pool::new("connections", config.connections_max),
+        buffers: PerCaller::new("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
+        connections: Arc::default(),
+        config,
+        tls,
+        api,
+    });
+    let places = Arc::new(Semaphore::new(config.connections_max));
+    let graceful = GracefulShutdown::new();
+    let mut stop = std::pin::pin!(stop);
+    loop {
+        let next = async {
+            let stream = accept(&listener).await;
+            (stream, place(&shared.connections, &places).await)
+        };
+        let (stream, permit) = tokio::select! {
+            biased;
+            () = &mut stop => break,
+            accepted = next => accepted,
+        };
+        let task = connection(Arc::clone(&shared), (stream, permit), &graceful);
+        let _detached = shared.api.runtime.spawn("http connection", Box::pin(task));
+    }
+    drop(listener);
+    shared.api.begin_stop();
+    if tokio::time::timeout(config.drain, graceful.shutdown())
+        .await
+        .is_err()
+    {
+        tracing::info!(
+            "some requests did not finish before the shutdown timeout; closing their connections"
+        );
+    }
+}
+
+async fn accept(listener: &TcpListener) -> TcpStream {
+    let mut said = false;
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => return stream,
+            Err(error) => {
+                // Too many open files, or a connection that ended before it was accepted. The first may last: said once.
+                if !std::mem::replace(&mut said, true) {
+                    tracing::warn!(%error, "cannot accept connections; retrying");
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+/// A place for one more connection. When all are taken, others are closed for it.
+async fn place(connections: &Connections, places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    loop {
+        if let Ok(place) = Arc::clone(places).try_acquire_owned() {
+            return Some(place);
+        }
+        connections.close_quietest();
+        // The node may owe all of them an answer just now.
+        let freed = Arc::clone(places).acquire_owned();
+        if let Ok(place) = tokio::time::timeout(Duration::from_millis(50), freed).await {
+            // Closed never: the semaphore lives as long as the server.
+            return place.ok();
+        }
+    }
+}
+
+fn connection(
+    shared: Arc<Shared>,
+    (stream, place): (TcpStream, Option<OwnedSemaphorePermit>),
+    graceful: &GracefulShutdown,
+) -> impl Future<Output = ()> + Send + use<> {
+    if let Err(error) = stream.set_nodelay(true) {
+        tracing::debug!(%error, "TCP_NODELAY");
+    }
+    let opened = shared.connections.open();
+    let watcher = graceful.watcher();
+    async move {
+        let _until_the_end = place;
+        let serving = async {
+            match &shared.tls {
+                None => requests(&shared, stream, &opened, watcher).await,
+                // Its state is many times that of a plain one, and would lie in each task.
+                Some(tls) => Box::pin(secured(&shared, tls, stream, &opened, watcher)).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = opened.until_cut() => tracing::debug!("the connection limit is reached; closed a connection so that new ones can be accepted"),
+            () = serving => {}
+        }
+    }
+}
+
+/// A connection that begins with a TLS handshake.
+async fn secured(
+    shared: &Arc<Shared>,
+    tls: &Tls,
+    mut stream: TcpStream,
+    opened: &Arc<Connection>,
+    watcher: Watcher,
+) {
+    let shaking = async {
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 1 && first.first() != Some(&HANDSHAKE) {
+            // Read first: a socket that closes with unread bytes takes the answer back.
+            let _its_head = stream.read(&mut vec![0; 16_384]).await?;
+            stream.write_all(&reading::not_secured()).await?;
+            stream.shutdown().await?;
+            return Err(std::io::Error::other("the client does not use TLS"));
+        }
+        tls.accept(stream).await
+    };
+    let shaken = tokio::select! {
+        biased;
+        () = shared.api.stop_begun() => return,
+        shaken = tokio::time::timeout(shared.config.first_byte, shaking) => shaken,
+    };
+    match shaken {
+        Ok(Ok((stream, true))) => Box::pin(streams::serve(shared, stream, opened, watcher)).await,
+        Ok(Ok((stream, false))) => requests(shared, stream, opened, watcher).await,
+        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+        Err(_) => tracing::debug!("a TLS handshake took too long"),
+    }
+}
+
+/// A connection of HTTP/1.1: one request after the other.
+async fn requests<S>(shared: &Arc<Shared>, stream: S, opened: &Arc<Connection>, watcher: Watcher)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let io = TokioIo::new(Timed::new(stream, Arc::clone(opened), shared.config));
+    // Calls are told apart by the table of `routes`. A router of axum in front of it would box and clone for each of them.
+    let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
+        respond(
+            Arc::clone(shared),
+            Arc::clone(opened),
+            request.map(Body::new),
+        )
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    // The deadline is that of `Timed`, which tells an idle connection from a slow head.
+    builder
+        .header_read_timeout(None)
+        .max_buf_size(punctual_base::width::to_usize(HEAD_BYTES.into()));
+    if let Err(error) = watcher.watch(builder.serve_connection(io, service)).await {
+        tracing::debug!(%error, "an API connection ended with an error");
+    }
+}
+
+async fn respond(
+    shared: Arc<Shared>,
+    connection: Arc<Connection>,
+    request: Request,
+) -> Result<Response, Infallible> {
+    let exchange = Exchange::new(connection, Arc::clone(&shared.connections));
+    let mut reply = reply(&shared, &exchange, request).await;
+    exchange.holds(reply.body.len());
+    let body = match reply.pieces.take() {
+        Some(pieces) => in_pieces(&pieces, exchange),
+        None => Body::from(std::mem::take(&mut reply.body)),
+    };
+    Ok(to_response(reply, body))
+}
+
+async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply {
+    let (head, body) = request.into_parts();
+    let id = reading::request_id(&shared.api, &head);
+    match answer(shared, exchange, (&head, body), &id).await {
+        Ok(reply) => reply,
+        Err(error) => {
+            shared.api.metrics.refused(error.code);
+            let reply = Reply::problem(&error, &id).with("x-request-id", id);
+            match error.code {
+                // Whoever passed it on may see its end elsewhere.
+                Code::MalformedRequest | Code::NotImplemented => reply.with("connection", "close"),
+                _ => reply,
+            }
+        }
+    }
+}
+
+/// A body that is made while it is sent. `lasts` is its exchange and what belongs to it: the node still owes its caller the answer.
+fn in_pieces(pieces: &Pieces, lasts: impl Send + 'static) -> Body {
+    let Some(mut source) = pieces.take() else {
+        return Body::empty();
+    };
+    Body::from_stream(futures::stream::poll_fn(move |context| {
+        let _held = &lasts;
+        source.poll_recv(context)
+    }))
+}
+
+async fn answer(
+    shared: &Shared,
+    exchange: &Exchange,
+    (head, mut body): (&Parts, Body),
+    id: &str,
+) -> Result<Reply, Error> {
+    let began = shared.api.runtime.clock().wall();
+    let credential = reading::check(&shared.api, head)?;
+    let manner = reading::manner(&shared.api, head);
+    let share = shared.api.share_of(credential);
+    let share = share.as_ref();
+    let bytes = match manner.lists {
+        true => LIST_BYTES,
+        false => reading::length(&body),
+    };
+    let _buffer = shared.buffer(share, bytes).await?;
+    let body = reading::body(exchange, &mut body, shared.config.body).await?;
+    let request = reading::request((head, credential), body, id, began)?;
+    exchange.work(match manner.waits {
+        true => Work::Waits,
+        false => Work::Answers,
+    });
+    let _place = shared.place(manner, share)?;
+    // Requests over HTTP/2 share a connection.
+    let _connection = shared
+        .busy
+        .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
+    if manner.lists {
+        if let Some(index) = manner.min_index {
+            shared.api.reach(index).await?;
+        }
+        exchange.waits_to_hold(LIST_BYTES).await?;
+    }
+    if let Some(pages) = shared.api.pages_at(&request.path) {
+        let visit = reading::visit(request, head);
+        return Ok(pages.answer(Arc::clone(&shared.api), visit).await);
+    }
+    let answered = shared.api.answer(request, Origin::Client);
+    if !manner.waits {
+        return Ok(answered.await);
+    }
+    tokio::select! {
+        biased;
+        reply = answered => Ok(reply),
+        // A grant that was under way is undone: its lease spends no attempt.
+        () = shared.api.stop_begun() => {
+            Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
+        }
+    }
+}
+
+fn to_response(reply: Reply, body: Body) -> Response {
+    let made = || -> Result<_, axum::http::Error> {
+        let mut headers = HeaderMap::with_capacity(reply.headers.len() + 2);
+        if !reply.content_type.is_empty() {
+            headers.append(header::CONTENT_TYPE, reply.content_type.try_into()?);
+        }
+        for (name, value) in reply.headers {
+            headers.append(HeaderName::try_from(name)?, value.try_into()?);
+        }
+        headers.append(
+            header::X_CONTENT_TYPE_OPTIONS,
+            const { HeaderValue::from_static("nosniff") },
+        );
+        let mut response = Response::new(body);
+        *response.status_mut() = reply.status.try_into()?;
+        *response.headers_mut() = headers;
+        Ok(response)
+    };
+    made().unwrap_or_else(|error| {
+        tracing::error!(%error, "a response has an invalid header");
+        let mut plain = Response::new(Body::empty());
+        *plain.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+        plain
+    })
+}

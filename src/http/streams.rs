@@ -1,0 +1,126 @@
+//! HTTP/2: many requests on one connection.
+//!
+//! Purpose: the promises of `server` for streams. Callers: `server`, when a client has chosen HTTP/2 in the TLS handshake.
+//! Invariants:
+//! 1. A stream has its own exchange and gives way by itself, so an answer that nobody reads costs the others nothing.
+//! 2. A connection on which nothing moves, and for none of whose streams the node works, is closed after the same silences as one
+//!    of HTTP/1.1; a peer that does not answer pings, earlier.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Extension, Request, State};
+use axum::response::Response;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::Watcher;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::connections::{Connection, Exchange, PIECE};
+use super::{HEAD_BYTES, ServerConfig, Shared, in_pieces, reply, to_response};
+use punctual_api::reply::Reply;
+use punctual_base::rt::Runtime;
+use punctual_validate::problem::{Code, Error};
+
+/// Requests in hand on one connection; a client waits with more.
+const STREAMS_MAX: u32 = 128;
+/// Bytes that a client may send before they are read, on a stream and on all of a connection.
+const STREAM_WINDOW: u32 = 64 * 1024;
+const CONNECTION_WINDOW: u32 = 256 * 1024;
+
+/// Hyper's tasks, one a stream.
+#[derive(Clone)]
+struct Tasks(Arc<dyn Runtime>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
+    fn execute(&self, stream: F) {
+        let _detached = self.0.spawn("http stream", Box::pin(stream));
+    }
+}
+
+/// Serves a connection until it ends.
+pub(super) async fn serve<S>(
+    shared: &Arc<Shared>,
+    stream: S,
+    carrier: &Arc<Connection>,
+    watcher: Watcher,
+) where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let router = Router::new()
+        .fallback(respond)
+        .layer(Extension(Arc::clone(carrier)))
+        .with_state(Arc::clone(shared));
+    let config = shared.config;
+    let mut builder = http2::Builder::new(Tasks(Arc::clone(&shared.api.runtime)));
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(config.write)
+        .keep_alive_timeout(config.write)
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_send_buf_size(PIECE);
+    let service = TowerToHyperService::new(router);
+    let serving = watcher.watch(builder.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        biased;
+        () = silence(carrier, &config) => tracing::debug!("the connection has stalled"),
+        served = serving => {
+            if let Err(error) = served {
+                tracing::debug!(%error, "an API connection ended with an error");
+            }
+        }
+    }
+}
+
+/// Resolves when nothing has moved on a connection for as long as it may.
+async fn silence(carrier: &Connection, config: &ServerConfig) {
+    loop {
+        let allowed = match carrier.begun() {
+            0 => config.first_byte,
+            _ => config.idle,
+        };
+        let left = allowed.saturating_sub(carrier.quiet_for());
+        if left == Duration::ZERO {
+            return;
+        }
+        tokio::time::sleep(left).await;
+    }
+}
+
+async fn respond(
+    State(shared): State<Arc<Shared>>,
+    Extension(carrier): Extension<Arc<Connection>>,
+    request: Request,
+) -> Response {
+    let stream = shared.connections.open_stream(&carrier);
+    let exchange = Exchange::new(Arc::clone(&stream), Arc::clone(&shared.connections));
+    let mut reply = tokio::select! {
+        biased;
+        () = stream.until_cut() => {
+            let detail = "the request arrived too slowly while other requests were waiting; try again";
+            Reply::problem(&Error::new(Code::TooManyRequests, detail), "")
+        }
+        reply = reply(&shared, &exchange, request) => reply,
+    };
+    // A word to the other end of a connection of HTTP/1.1.
+    reply.headers.retain(|(name, _)| name != "connection");
+    if let Some(pieces) = reply.pieces.take() {
+        return to_response(reply, in_pieces(&pieces, (exchange, stream)));
+    }
+    exchange.answers(std::mem::take(&mut reply.body));
+    drop(exchange);
+    let mut response = to_response(reply, Body::empty());
+    let pieces = futures::stream::unfold(stream, |stream| async move {
+        let piece = stream.piece()?;
+        Some((piece, stream))
+    });
+    *response.body_mut() = Body::from_stream(pieces);
+    response
+}

@@ -1,0 +1,231 @@
+//! Schedules at providers, in manifests and plans: their canonical form, and what a provider cannot do.
+
+use serde_json::{Map, Value};
+
+use super::expressions::{is_classic, never_runs};
+use super::policy;
+use crate::{Checker, check_name, wrong};
+use punctual_calendar::Compiled;
+use punctual_model::control::{ChangeWindow, DesiredState, NATIVE, ResourceKind};
+use punctual_model::provider::{ForeignOptions, ProviderType};
+use punctual_state::desired::freeze::hash;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::Error;
+use punctual_wire::{self as wire, limits};
+
+const HERE: &str = "or remove the field provider to run it on this scheduler instead";
+/// PostgreSQL cuts longer names without a word.
+const PG_NAME_BYTES: usize = 63;
+
+/// `None`: it is no object.
+pub fn canonical(spec: &Value) -> Option<String> {
+    let mut members = spec.as_object()?.clone();
+    members.retain(|name, member| {
+        !(member.is_null() || (name == "env" && member.as_object().is_some_and(Map::is_empty)))
+    });
+    Some(Value::Object(members).to_string())
+}
+
+const fn is_plain(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-')
+}
+
+/// `None` for this scheduler's own objects.
+pub fn options(
+    issues: &mut Issues,
+    at: &At<'_>,
+    manifest: &wire::Manifest,
+) -> Option<ForeignOptions> {
+    let Some(provider) = manifest.provider.as_deref().filter(|name| *name != NATIVE) else {
+        let given = [
+            ("external_name", manifest.external_name.is_some()),
+            ("disabled", manifest.disabled.is_some()),
+            ("drift", manifest.drift.is_some()),
+            ("ignore_fields", manifest.ignore_fields.is_some()),
+        ];
+        for (field, _) in given.into_iter().filter(|(_, is_given)| *is_given) {
+            issues.add(
+                &at.key(field),
+                "invalid",
+                "is valid only for a schedule that has a provider; remove it",
+            );
+        }
+        return None;
+    };
+    check_name(issues, &at.key("provider"), provider);
+    if manifest.kind != ResourceKind::Schedule.released() {
+        issues.add(
+            &at.key("provider"),
+            "not_supported",
+            "only a schedule can have a provider; leave it out",
+        );
+    }
+    let external_name = manifest.external_name.clone().unwrap_or_else(|| {
+        let slug = manifest.name.replace(|letter| !is_plain(letter), "-");
+        format!("punctual-{slug:.40}-{:.8}", hash([&manifest.name]))
+    });
+    issues.length(
+        &at.key("external_name"),
+        external_name.len(),
+        &limits::JOB_NAME_BYTES,
+    );
+    if external_name.contains(char::is_control) {
+        issues.add(
+            &at.key("external_name"),
+            "invalid",
+            "must not contain control characters",
+        );
+    }
+    let mut ignore_fields = policy::globs(
+        issues,
+        &at.key("ignore_fields"),
+        manifest.ignore_fields.clone(),
+    );
+    ignore_fields.sort();
+    Some(ForeignOptions {
+        external_name,
+        disabled: manifest.disabled.unwrap_or_default(),
+        drift: manifest.drift,
+        ignore_fields,
+    })
+}
+
+/// Refuses what a provider of this type would reject, or accept and get wrong.
+pub fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Result<(), Error> {
+    let (required, optional): (&[&str], _) = match kind {
+        ProviderType::PgCron => (&["cron", "sql"], None),
+        ProviderType::Crontab => (&["cron", "user", "command"], Some("env")),
+        ProviderType::Http | ProviderType::Worker => return Ok(()),
+    };
+    let spec: Map<String, Value> = serde_json::from_str(&desired.spec).unwrap_or_default();
+    let (mut issues, what) = (Issues::default(), kind.as_str());
+    let is_line = |value: &Value| {
+        value
+            .as_str()
+            .is_some_and(|text| !text.contains(['\n', '\r', '\0']))
+    };
+    for (field, value) in &spec {
+        let detail = match field.as_str() {
+            "time_zone" | "timezone" => format!(
+                "{what} has no time zone setting for a job; write the cron expression in the provider's time zone, {HERE}"
+            ),
+            other if !required.contains(&other) && Some(other) != optional => format!(
+                "{what} does not have this field, only {}; remove it, {HERE}",
+                required.join(", ")
+            ),
+            "cron" if !is_line(value) || !value.as_str().is_some_and(is_classic) => {
+                format!(
+                    "{what} supports only the five fields of standard cron, without seconds or extensions; rewrite the expression, {HERE}"
+                )
+            }
+            "cron" => match value.as_str().and_then(|cron| never_runs(kind, cron)) {
+                Some(why) => why,
+                None => continue,
+            },
+            "user" | "command" if !is_line(value) => {
+                "must be one line of text; put a longer command into a script".to_owned()
+            }
+            "env"
+                if !value.as_object().is_some_and(|all| {
+                    all.iter()
+                        .all(|(name, value)| name.chars().all(is_plain) && is_line(value))
+                }) =>
+            {
+                "must be a map from variable names to single-line strings".to_owned()
+            }
+            _ => continue,
+        };
+        issues.add(&At::Root.key(field), "not_supported", detail);
+    }
+    for field in required.iter().filter(|field| {
+        spec.get(**field)
+            .and_then(Value::as_str)
+            .is_none_or(str::is_empty)
+    }) {
+        issues.add(
+            &At::Root.key(field),
+            "required",
+            format!("is required for {what}, and must be a string"),
+        );
+    }
+    check_job_name(&mut issues, kind, desired);
+    issues.finish()
+}
+
+fn check_job_name(issues: &mut Issues, kind: ProviderType, desired: &DesiredState) {
+    let name = desired
+        .foreign
+        .as_ref()
+        .map_or("", |options| &options.external_name);
+    if kind == ProviderType::PgCron && name.len() > PG_NAME_BYTES {
+        issues.add(
+            &At::Root,
+            "not_supported",
+            "pg_cron truncates job names to 63 bytes; shorten external_name",
+        );
+    }
+    if kind == ProviderType::Crontab && !name.chars().all(is_plain) {
+        issues.add(
+            &At::Root,
+            "not_supported",
+            "cron ignores files with such a name; use only letters, digits, '_' and '-' in external_name",
+        );
+    }
+}
+
+impl Checker {
+    /// When a job at a provider fires; `None`: its `spec` has no `cron`. `zone` is the provider's.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places inside `spec`.
+    pub fn job_rule(&self, spec: &str, zone: Option<&str>) -> Result<Option<Compiled>, Error> {
+        let spec: Value = serde_json::from_str(spec).unwrap_or_default();
+        let time_zone = spec["time_zone"].as_str().or(zone).map(str::to_owned);
+        let rule = spec["cron"].as_str().map(|cron| ChangeWindow {
+            cron: cron.to_owned(),
+            time_zone,
+            ..ChangeWindow::default()
+        });
+        rule.map(|rule| policy::openings(&rule, &self.zones))
+            .transpose()
+    }
+
+    /// Checks a job that a provider has, as a plan would check its manifest.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places inside `spec`.
+    pub fn job_at(&self, kind: ProviderType, job: &wire::ProviderJob) -> Result<(), Error> {
+        let desired = DesiredState {
+            spec: self.job(&job.spec.parse().unwrap_or_default())?,
+            foreign: Some(ForeignOptions {
+                external_name: job.name.clone(),
+                ..ForeignOptions::default()
+            }),
+            ..DesiredState::default()
+        };
+        check_abilities(kind, &desired)
+    }
+
+    pub fn job(&self, spec: &Value) -> Result<String, Error> {
+        let text = canonical(spec).ok_or_else(|| {
+            wrong(
+                "",
+                "invalid",
+                "must be an object that defines the job in its provider's format",
+            )
+        })?;
+        let mut issues = Issues::default();
+        issues.length(&At::Root, text.len(), &limits::JOB_BYTES);
+        if self
+            .job_rule(&text, None)?
+            .is_some_and(|rule| rule.next(self.now.shown()).is_none())
+        {
+            issues.add(
+                &At::Root.key("cron"),
+                "no_future_occurrence",
+                "the cron expression would never fire; check its day and month",
+            );
+        }
+        issues.finish().map(|()| text)
+    }
+}

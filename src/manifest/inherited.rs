@@ -1,0 +1,87 @@
+//! Gives a schedule's manifest the defaults of its queue.
+//!
+//! Callers: `planning`; `punctual export` for the way back. Invariant: they are filled in before the plan is frozen, so its
+//! diff shows them, policies judge them, and its hash covers them.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{Checker, about, value};
+use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
+use punctual_state::reader::Reader;
+use punctual_validate::convert::queue::defaults_out;
+use punctual_validate::problem::Error;
+use punctual_wire::{Json, Manifest};
+
+/// The `defaults` of queues, by their names.
+pub type Defaults = BTreeMap<String, Value>;
+
+/// The fields that `spec` leaves to its queue, with their values there.
+fn left_out<'a>(spec: &Value, queues: &'a Defaults) -> Vec<(&'a String, &'a Value)> {
+    let defaults = queues.get(spec["queue"].as_str().unwrap_or("default"));
+    let fields = defaults.and_then(Value::as_object).into_iter().flatten();
+    fields
+        .filter(|(field, given)| !given.is_null() && spec[field.as_str()].is_null())
+        .collect()
+}
+
+/// A queue with a manifest counts as that says, any other as it is. `all` is what [`Checker::all`] made of `manifests`.
+pub fn fill(
+    mut all: BTreeMap<ResourceName, (usize, DesiredState)>,
+    manifests: &[Manifest],
+    reader: &Reader<'_>,
+    checker: &Checker,
+) -> Result<BTreeMap<ResourceName, (usize, DesiredState)>, Error> {
+    let mut queues = Defaults::new();
+    for row in reader.queues.values() {
+        if let Some(defaults) = &row.spec.defaults {
+            queues.insert(row.id.to_string(), value(&defaults_out(defaults))?);
+        }
+    }
+    // Queues sort before schedules.
+    for (name, (place, state)) in &mut all {
+        let written = || -> Value {
+            let spec = manifests
+                .get(*place)
+                .and_then(|manifest| manifest.spec.parse().ok());
+            spec.unwrap_or_default()
+        };
+        if name.kind == ResourceKind::Queue {
+            queues.insert(name.name.clone(), written()["defaults"].clone());
+        } else if name.kind == ResourceKind::Schedule
+            && state.provider == NATIVE
+            && !queues.is_empty()
+        {
+            let mut spec = written();
+            let fields = left_out(&spec, &queues);
+            for (field, given) in &fields {
+                spec[field.as_str()] = Value::clone(given);
+            }
+            if !fields.is_empty() {
+                state.spec = checker
+                    .canonical(name, &spec)
+                    .map_err(|error| about(name, error))?;
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Spells out the built-in defaults of a canonical manifest where its queue has others, so that it keeps its meaning.
+pub fn spell_out(manifest: &mut Manifest, queues: &Defaults) {
+    let mut spec: Value = manifest.spec.parse().unwrap_or_default();
+    let is_native = manifest
+        .provider
+        .as_deref()
+        .is_none_or(|name| name == NATIVE);
+    if manifest.kind == ResourceKind::Schedule.released() && is_native && spec.is_object() {
+        for (field, _) in left_out(&spec, queues) {
+            spec[field.as_str()] = match field.as_str() {
+                "priority" => json!(punctual_validate::defaults::PRIORITY),
+                _ => json!({}),
+            };
+        }
+        manifest.spec = Json::from_stored(spec.to_string().as_bytes());
+    }
+}

@@ -1,0 +1,378 @@
+//! Checks the manifests of the control plane, and gives each its canonical form. It needs no running server.
+//!
+//! The server checks every plan with [`Checker`], and the CLI checks files with it offline.
+//! Invariants:
+//! 1. A `spec` is checked by the same converter as the object's own `PUT`.
+//! 2. Manifests that mean the same have one canonical form, which does not depend on the time.
+
+pub mod channels;
+pub mod expressions;
+pub mod foreign;
+pub mod inherited;
+pub mod policy;
+pub mod provider;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use punctual_base::ids::{CalendarId, InvalidName, QueueId, ScheduleId, TenantId};
+use punctual_base::rule::CalendarSpec;
+use punctual_base::time::Timestamp;
+use punctual_calendar::{CalendarDays, ZoneData};
+use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
+use punctual_model::queue::QueueSpec;
+use punctual_model::tenant::TenantSpec;
+use punctual_state::desired::document::strip;
+use punctual_validate::body;
+use punctual_validate::convert::calendar;
+use punctual_validate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
+use punctual_validate::convert::rule::RuleContext;
+use punctual_validate::convert::schedule::{Definition, definition, spec_out};
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Error, unwritable};
+use punctual_wire::{self as wire, FieldError, limits};
+
+/// Fields of answers that are no part of a definition.
+pub const SET_BY_SERVER: [&str; 5] = ["status", "revision", "generation", "incarnation", "view"];
+
+pub fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
+    Error::fields(vec![FieldError {
+        pointer: pointer.to_owned(),
+        code: code.to_owned(),
+        detail: detail.into(),
+    }])
+}
+
+/// Notes what is wrong inside the field at `pointer`.
+pub fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
+    if error.errors.is_empty() {
+        issues.add_at(pointer.to_owned(), error.code.as_str(), error.detail);
+    }
+    for place in error.errors {
+        issues.add_at(
+            format!("{pointer}{}", place.pointer),
+            &place.code,
+            place.detail,
+        );
+    }
+}
+
+/// Collections, classes, regions and policies are named as queues are.
+pub fn check_name(issues: &mut Issues, at: &At<'_>, text: &str) -> bool {
+    punctual_validate::convert::queue_name(issues, at, text).is_some()
+}
+
+pub fn id<T>(made: Result<T, InvalidName>) -> Result<T, Error> {
+    made.map_err(|why| wrong("", "invalid_name", why.to_string()))
+}
+
+pub fn schedule_id(name: &ResourceName) -> Result<(TenantId, ScheduleId), Error> {
+    name.schedule()
+        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
+}
+
+pub fn calendar_id(name: &ResourceName) -> Result<(TenantId, CalendarId), Error> {
+    name.calendar()
+        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
+}
+
+/// Reads `spec` strictly, and converts it.
+pub fn converted<W: DeserializeOwned, T>(
+    spec: &str,
+    convert: impl FnOnce(&mut Issues, W) -> T,
+) -> Result<T, Error> {
+    let mut issues = Issues::default();
+    let made = convert(&mut issues, body::read(spec.as_bytes())?);
+    issues.finish().map(|()| made)
+}
+
+/// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
+/// canonical form, which has no whitespace or defaults.
+fn parsed(spec: &wire::Json) -> Result<Value, Error> {
+    let (mut issues, length) = (Issues::default(), spec.text().len());
+    if length > 8 * limits::SPEC_BYTES.longest() {
+        issues.length(&At::Root, length, &limits::SPEC_BYTES);
+    }
+    issues.finish()?;
+    spec.parse()
+        .map_err(|why| wrong("", "invalid", why.to_string()))
+}
+
+pub fn value(shown: &impl Serialize) -> Result<Value, Error> {
+    serde_json::to_value(shown).map_err(|error| unwritable(&error))
+}
+
+pub struct Checker {
+    pub zones: ZoneData,
+    pub now: Timestamp,
+    /// Feature level of the cluster.
+    pub level: u16,
+    /// A schedule of which nothing is said.
+    defaults: Value,
+    /// Stands for every calendar and excludes nothing: the real one may come with the same plan, or change later.
+    calendar: Option<Arc<CalendarDays>>,
+}
+
+impl Checker {
+    /// # Errors
+    /// None, unless the converters refuse the plainest schedule.
+    pub fn new(zones: ZoneData, now: Timestamp) -> Result<Self, Error> {
+        let mut checker = Self {
+            zones,
+            now,
+            level: punctual_base::record::LEVEL,
+            defaults: Value::Null,
+            calendar: CalendarDays::new(&CalendarSpec::default())
+                .ok()
+                .map(Arc::new),
+        };
+        let plain = checker.definition(
+            &ResourceName::new(ResourceKind::Schedule, "a/a"),
+            r#"{"rule":{"cron":"@daily"}}"#,
+        )?;
+        let mut plain = spec_out(&plain.spec, plain.queue.to_string(), false);
+        (plain.base.kind, plain.base.rule.cron) = (None, None);
+        checker.defaults = value(&plain)?;
+        Ok(checker)
+    }
+
+    /// Each by its name, with its place in the list.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places such as `/manifests/3/spec/rule/cron`.
+    pub fn all(
+        &self,
+        manifests: &[wire::Manifest],
+    ) -> Result<BTreeMap<ResourceName, (usize, DesiredState)>, Error> {
+        let (mut issues, mut all) = (Issues::default(), BTreeMap::new());
+        let list = At::Root.key("manifests");
+        for (index, manifest) in manifests.iter().enumerate() {
+            let at = list.index(index);
+            if let Some((name, state)) = self.one(&mut issues, &at, manifest)
+                && all.insert(name.clone(), (index, state)).is_some()
+            {
+                issues.add(
+                    &at.key("name"),
+                    "duplicate",
+                    format!("{name} has more than one manifest; remove one"),
+                );
+            }
+        }
+        // Those of other providers are checked by the plan.
+        for (index, state) in all.values().filter(|(_, state)| state.foreign.is_some()) {
+            if let Some((_, provider)) =
+                all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))
+                && let Err(error) = foreign::check_abilities(provider::kind_of(provider), state)
+            {
+                note_below(
+                    &mut issues,
+                    &list.index(*index).key("spec").pointer(),
+                    error,
+                );
+            }
+        }
+        issues.finish().map(|()| all)
+    }
+
+    fn one(
+        &self,
+        issues: &mut Issues,
+        at: &At<'_>,
+        manifest: &wire::Manifest,
+    ) -> Option<(ResourceName, DesiredState)> {
+        let Some((kind, name)) = manifest.resource() else {
+            issues.add(
+                &at.key("kind"),
+                "required",
+                format!("is required: one of {}", ResourceKind::words()),
+            );
+            return None;
+        };
+        let foreign = foreign::options(issues, at, manifest);
+        for (field, text) in [("class", &manifest.class), ("region", &manifest.region)] {
+            if let Some(text) = text {
+                check_name(issues, &at.key(field), text);
+            }
+        }
+        if matches!(kind, ResourceKind::Policy | ResourceKind::Provider)
+            && manifest.orphan == Some(true)
+        {
+            issues.add(
+                &at.key("orphan"),
+                "invalid",
+                "is not valid for a policy or a provider, because these are always deleted with their manifest; remove this field",
+            );
+        }
+        let has_tenant = matches!(
+            kind,
+            ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
+        );
+        if has_tenant && !name.contains('/') {
+            issues.add(
+                &at.key("name"),
+                "invalid_name",
+                "must be tenant/name, such as default/nightly",
+            );
+            return None;
+        }
+        if !name
+            .splitn(1 + usize::from(has_tenant), '/')
+            .all(|part| check_name(issues, &at.key("name"), part))
+        {
+            return None;
+        }
+        let name = ResourceName::new(kind, name);
+        let spec = parsed(&manifest.spec).and_then(|spec| match foreign {
+            Some(_) => self.job(&spec),
+            None => self.canonical(&name, &spec),
+        });
+        let state = DesiredState {
+            spec: spec
+                .map_err(|error| note_below(issues, &at.key("spec").pointer(), error))
+                .ok()?,
+            provider: manifest.provider.as_deref().unwrap_or(NATIVE).to_owned(),
+            foreign,
+            class: manifest.class.clone(),
+            region: manifest.region.clone(),
+            protect: manifest.protect.unwrap_or_default(),
+            orphan: manifest.orphan.unwrap_or_default(),
+        };
+        Some((name, state))
+    }
+
+    /// JSON with sorted members and without defaults.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places inside `spec`.
+    pub fn canonical(&self, name: &ResourceName, spec: &Value) -> Result<String, Error> {
+        let is_policy = name.kind == ResourceKind::Policy;
+        if let Some(field) = SET_BY_SERVER
+            .iter()
+            .find(|field| !is_policy && !spec[**field].is_null())
+        {
+            return Err(wrong(
+                &format!("/{field}"),
+                "invalid",
+                "is set by the server; leave it out",
+            ));
+        }
+        let text = if spec.is_null() {
+            "{}".to_owned()
+        } else {
+            spec.to_string()
+        };
+        let (text, notify) = channels::split(name, text)?;
+        let (whole, defaults) = match name.kind {
+            ResourceKind::Channel => (channels::canonical(name, &text)?, Value::Null),
+            ResourceKind::Tenant => {
+                let id = id(TenantId::new(&name.name))?;
+                let spec = converted(&text, |issues, wire| tenant_spec(issues, &wire, &id))?;
+                (
+                    value(&tenant_spec_out(&spec))?,
+                    value(&tenant_spec_out(&TenantSpec::default()))?,
+                )
+            }
+            ResourceKind::Queue => {
+                let id = id(QueueId::new(&name.name))?;
+                let spec = converted(&text, |issues, wire| queue_spec(issues, wire, &id))?;
+                (
+                    value(&queue_spec_out(&spec))?,
+                    value(&queue_spec_out(&QueueSpec::default()))?,
+                )
+            }
+            ResourceKind::Calendar => {
+                let spec = calendar::spec(body::read(text.as_bytes())?, &calendar_id(name)?.1)?;
+                (
+                    value(&calendar::spec_out(&spec))?,
+                    value(&calendar::spec_out(&CalendarSpec::default()))?,
+                )
+            }
+            ResourceKind::Schedule => (
+                self.schedule(name, &text, !spec["rule"]["anchor"].is_null())?,
+                Value::Null,
+            ),
+            ResourceKind::Provider => self.provider(&name.name, &text)?,
+            ResourceKind::Policy => {
+                let (spec, added) = policy::read(&text)?;
+                let mut whole = value(&spec)?;
+                added.merge_into(&mut whole)?;
+                policy::version(&At::Root, &name.name, (spec, added), &self.zones)?;
+                (whole, json!({"status": "active"}))
+            }
+        };
+        let mut whole = channels::join(whole, notify.as_ref())?;
+        strip(&mut whole, &defaults);
+        let (text, mut issues) = (whole.to_string(), Issues::default());
+        issues.length(
+            &At::Root,
+            text.len(),
+            if is_policy {
+                &limits::POLICY_BYTES
+            } else {
+                &limits::SPEC_BYTES
+            },
+        );
+        issues.finish().map(|()| text)
+    }
+
+    fn schedule(&self, name: &ResourceName, text: &str, has_anchor: bool) -> Result<Value, Error> {
+        let defined = self.definition(name, text)?;
+        let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
+        let (_, id) = schedule_id(name)?;
+        let base = &mut shown.base;
+        base.kind
+            .take_if(|kind| kind == id.as_str() || base.http.is_some());
+        // Its default is the time of the write.
+        base.rule.anchor = base.rule.anchor.filter(|_| has_anchor);
+        let mut short = value(&shown)?;
+        strip(&mut short, &self.defaults);
+        // Some defaults depend on other fields.
+        let short_text = short.to_string();
+        match short_text == text
+            || self
+                .definition(name, &short_text)
+                .is_ok_and(|again| again.spec == defined.spec)
+        {
+            true => Ok(short),
+            false => value(&shown),
+        }
+    }
+
+    /// A schedule's `spec`, with its rule ready to be asked.
+    ///
+    /// # Errors
+    /// As [`Checker::canonical`].
+    pub fn definition(&self, name: &ResourceName, spec: &str) -> Result<Definition, Error> {
+        let (tenant, id) = schedule_id(name)?;
+        let context = RuleContext {
+            zones: &self.zones,
+            now: self.now,
+            previous: None,
+            calendars: &|_| self.calendar.clone(),
+            identity: &name.name,
+        };
+        let mut issues = Issues::default();
+        let found = definition(
+            &mut issues,
+            &At::Root,
+            body::read::<body::ScheduleBody>(spec.as_bytes())?.0,
+            (&tenant, &id),
+            context,
+        );
+        issues.finish_with(found)
+    }
+}
+
+pub fn about(name: &ResourceName, error: Error) -> Error {
+    Error {
+        detail: format!("{name}: {}", error.detail.trim_start_matches(": ")),
+        ..error
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,363 @@
+//! Reading bodies: strict, with the place of what is wrong.
+//!
+//! Purpose: JSON into the types of `wire`, unknown fields refused (those types are lenient, for clients); merge patches;
+//! the canonical form that idempotency compares. Callers: handlers, `api::idempotency`.
+//! Invariants: nothing here recurses deeper than [`DEPTH_MAX`]; raw values keep their text.
+
+mod schedule;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+pub use self::schedule::{ScheduleBody, ScheduleItems};
+use crate::issues::{At, Issues, escape};
+use crate::problem::{Code, Error};
+use crate::strict::{Notes, Strict};
+use punctual_wire::FieldError;
+
+/// Longest merge patch: a payload at its bound, and ample room for the rest of a schedule.
+const PATCH_BYTES: usize = 1 << 20;
+
+/// Deepest nesting that merge and canonical form look into; below it text is compared as it is.
+const DEPTH_MAX: usize = 64;
+
+/// Reads a body that must be there.
+///
+/// # Errors
+/// `malformed_json` for bytes that are no JSON, else `invalid_request` with a pointer.
+pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    if bytes.iter().all(u8::is_ascii_whitespace) {
+        return Err(Error::new(Code::MalformedJson, "a JSON body is required"));
+    }
+    let notes = Notes::default();
+    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    let read = T::deserialize(Strict::new(&mut reader, &notes));
+    let value = match read.and_then(|value| reader.end().map(|()| value)) {
+        Ok(value) => value,
+        Err(error) => {
+            if let Some(too_long) = notes.too_long() {
+                return Err(Error::fields(vec![too_long]));
+            }
+            let mut refused = unreadable(&error, &notes.failed_at());
+            if refused.code == Code::InvalidRequest {
+                refused.errors.extend(notes.into_unknown());
+            }
+            return Err(refused);
+        }
+    };
+    match notes.into_unknown() {
+        unknown if unknown.is_empty() => Ok(value),
+        unknown => Err(Error::fields(unknown)),
+    }
+}
+
+/// Reads a body of a released type that has gained the member `name`, which goes into `A`. A body without that member is
+/// parsed only once.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_extended<T: DeserializeOwned, A: DeserializeOwned + Default>(
+    bytes: &[u8],
+    name: &str,
+) -> Result<(T, A), Error> {
+    let error = match read(bytes) {
+        Ok(released) => return Ok((released, A::default())),
+        Err(error) => error,
+    };
+    let members = serde_json::from_slice::<MemberList<'_>>(bytes).map(|list| list.0);
+    let (added, released): (Vec<_>, Vec<_>) = members
+        .unwrap_or_default()
+        .into_iter()
+        .partition(|(key, _)| key == name);
+    if added.is_empty() {
+        return Err(error);
+    }
+    let object = |members: Vec<(String, &RawValue)>| {
+        let mut out = String::from("{");
+        for (key, value) in members {
+            out.extend((out.len() > 1).then_some(','));
+            push_name(&key, &mut out);
+            out.push_str(value.get());
+        }
+        out + "}"
+    };
+    Ok((
+        read(object(released).as_bytes())?,
+        read(object(added).as_bytes())?,
+    ))
+}
+
+/// Reads a body that may be left out; an empty one is `{}`.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_or_default<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, Error> {
+    if bytes.iter().all(u8::is_ascii_whitespace) {
+        return Ok(T::default());
+    }
+    read(bytes)
+}
+
+fn unreadable(error: &serde_json::Error, pointer: &str) -> Error {
+    match error.classify() {
+        serde_json::error::Category::Data => {
+            let detail = without_position(&error.to_string());
+            let missing = detail.strip_prefix("missing field `");
+            Error::fields(vec![
+                match missing.and_then(|rest| rest.strip_suffix('`')) {
+                    Some(name) => FieldError {
+                        pointer: format!("{pointer}/{}", escape(name)),
+                        code: "required".into(),
+                        detail: "is required".into(),
+                    },
+                    None => FieldError {
+                        pointer: pointer.to_owned(),
+                        code: "invalid".into(),
+                        detail,
+                    },
+                },
+            ])
+        }
+        _ => Error::new(
+            Code::MalformedJson,
+            format!("the body is not JSON: {error}"),
+        ),
+    }
+}
+
+/// serde_json ends data errors with a position in the text; the pointer says it better.
+fn without_position(text: &str) -> String {
+    match text.rfind(" at line ") {
+        Some(at) => text.get(..at).unwrap_or(text).to_owned(),
+        None => text.to_owned(),
+    }
+}
+
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Members of an object as they were sent, a name that is there twice included.
+struct MemberList<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for MemberList<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct List;
+        impl<'de> Visitor<'de> for List {
+            type Value = Vec<(String, &'de RawValue)>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a JSON object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut list = Vec::new();
+                while let Some(member) = map.next_entry()? {
+                    list.push(member);
+                }
+                Ok(list)
+            }
+        }
+        deserializer.deserialize_map(List).map(Self)
+    }
+}
+
+/// Applies a JSON merge patch (RFC 7396). Values that the patch does not touch keep their text.
+///
+/// # Errors
+/// `malformed_json` when one of them is no JSON.
+pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
+    let malformed = |e: serde_json::Error| {
+        Error::new(Code::MalformedJson, format!("the body is not JSON: {e}"))
+    };
+    if patch.len() > PATCH_BYTES {
+        let detail = format!("a merge patch is limited to {PATCH_BYTES} bytes");
+        return Err(Error::new(Code::BodyTooLarge, detail));
+    }
+    let target: &RawValue = serde_json::from_slice(target).map_err(malformed)?;
+    let patch: &RawValue = serde_json::from_slice(patch).map_err(malformed)?;
+    if !is_object(patch) {
+        return Err(Error::fields(vec![FieldError {
+            pointer: String::new(),
+            code: "invalid".into(),
+            detail: "a merge patch must be a JSON object with the fields to change".into(),
+        }]));
+    }
+    let mut issues = Issues::default();
+    refuse_twice(patch, &At::Root, DEPTH_MAX, &mut issues);
+    issues.finish()?;
+    let mut out = String::with_capacity(target.get().len() + patch.get().len());
+    merge(Some(target), patch, DEPTH_MAX, &mut out);
+    Ok(out.into_bytes())
+}
+
+/// Notes the names that an object has twice: merging would keep one of the two values and drop the other.
+fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues) {
+    if depth == 0 || !is_object(value) {
+        return;
+    }
+    let list = serde_json::from_str::<MemberList<'_>>(value.get());
+    let mut names = BTreeSet::new();
+    for (name, member) in list.map(|l| l.0).unwrap_or_default() {
+        let place = at.key(&name);
+        refuse_twice(member, &place, depth - 1, issues);
+        if !names.insert(name.clone()) {
+            issues.add(&place, "invalid", "appears twice; remove one");
+        }
+    }
+}
+
+/// What a merge patch removes, as a document of its own: members that are `null`, at the top and in the members of it
+/// that `objects` names. A removal leaves nothing behind in the merged document, so a misspelt one is found only here.
+#[must_use]
+pub fn removals(patch: &[u8], objects: &[&str]) -> Vec<u8> {
+    let top: Option<&RawValue> = serde_json::from_slice(patch).ok();
+    let mut out = String::from("{");
+    for (name, member) in top.and_then(members).unwrap_or_default() {
+        let is_null = member.get() == "null";
+        let inner = members(member).filter(|_| objects.contains(&name.as_str()));
+        if (!is_null || objects.contains(&name.as_str())) && inner.is_none() {
+            continue;
+        }
+        if out.len() > 1 {
+            out.push(',');
+        }
+        push_name(&name, &mut out);
+        let Some(inner) = inner else {
+            out.push_str("null");
+            continue;
+        };
+        let nulls = inner.into_iter().filter(|(_, v)| v.get() == "null");
+        let nulls: Vec<String> = nulls.map(|(n, _)| format!("{}:null", quoted(&n))).collect();
+        out.push_str(&format!("{{{}}}", nulls.join(",")));
+    }
+    out.push('}');
+    out.into_bytes()
+}
+
+fn merge(target: Option<&RawValue>, patch: &RawValue, depth: usize, out: &mut String) {
+    let Some(changes) = members(patch).filter(|_| depth > 0) else {
+        out.push_str(patch.get());
+        return;
+    };
+    let kept = target.and_then(members).unwrap_or_default();
+    let names: std::collections::BTreeSet<&String> = kept.keys().chain(changes.keys()).collect();
+    out.push('{');
+    let mut first = true;
+    for name in names {
+        let (old, new) = (kept.get(name).copied(), changes.get(name).copied());
+        if new.is_some_and(|v| v.get() == "null") {
+            continue;
+        }
+        if !first {
+            out.push(',');
+        }
+        first = false;
+        push_name(name, out);
+        match (old, new) {
+            (_, Some(new)) => merge(old, new, depth - 1, out),
+            (Some(old), None) => out.push_str(old.get()),
+            (None, None) => out.push_str("null"),
+        }
+    }
+    out.push('}');
+}
+
+/// The text of a member of a JSON object, if it is there and not `null`.
+#[must_use]
+pub fn member(bytes: &[u8], name: &str) -> Option<String> {
+    let object: &RawValue = serde_json::from_slice(bytes).ok()?;
+    let member = members(object)?.get(name)?.get().to_owned();
+    (member != "null").then_some(member)
+}
+
+/// The canonical text of JSON: members sorted by name, no blanks. Numbers keep their text.
+#[must_use]
+pub fn canonical(bytes: &[u8]) -> Vec<u8> {
+    match serde_json::from_slice::<&RawValue>(bytes) {
+        Ok(value) => canonical_of(value),
+        Err(_) => bytes.to_vec(),
+    }
+}
+
+/// [`canonical`] for text that is known to be JSON.
+pub fn canonical_of(value: &RawValue) -> Vec<u8> {
+    let mut out = String::with_capacity(value.get().len());
+    write_canonical(value, DEPTH_MAX, &mut out);
+    out.into_bytes()
+}
+
+fn write_object<N: AsRef<str>>(members: &BTreeMap<N, &RawValue>, depth: usize, out: &mut String) {
+    out.push('{');
+    for (at, (name, member)) in members.iter().enumerate() {
+        if at > 0 {
+            out.push(',');
+        }
+        push_name(name.as_ref(), out);
+        write_canonical(member, depth - 1, out);
+    }
+    out.push('}');
+}
+
+fn write_canonical(value: &RawValue, depth: usize, out: &mut String) {
+    if depth > 0 {
+        // Names without escapes can be borrowed, which saves an allocation for each.
+        if is_object(value)
+            && let Ok(members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(value.get())
+        {
+            return write_object(&members, depth, out);
+        }
+        if let Some(members) = members(value) {
+            return write_object(&members, depth, out);
+        }
+        if value.get().starts_with('[')
+            && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(value.get())
+        {
+            out.push('[');
+            for (at, item) in items.iter().enumerate() {
+                if at > 0 {
+                    out.push(',');
+                }
+                write_canonical(item, depth - 1, out);
+            }
+            out.push(']');
+            return;
+        }
+        // The same text may be written with different escapes.
+        if value.get().starts_with('"')
+            && value.get().contains('\\')
+            && let Ok(text) = serde_json::from_str::<String>(value.get())
+        {
+            out.push_str(&quoted(&text));
+            return;
+        }
+    }
+    out.push_str(value.get());
+}
+
+fn is_object(value: &RawValue) -> bool {
+    value.get().starts_with('{')
+}
+
+fn members(value: &RawValue) -> Option<Members<'_>> {
+    is_object(value)
+        .then(|| serde_json::from_str(value.get()).ok())
+        .flatten()
+}
+
+fn push_name(name: &str, out: &mut String) {
+    let needs_escape = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
+    match name.bytes().any(needs_escape) {
+        true => out.push_str(&quoted(name)),
+        false => out.extend(["\"", name, "\""]),
+    }
+    out.push(':');
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,70 @@
+//! Converts calendars between JSON and the model.
+
+use crate::convert::rule::dates;
+use crate::convert::same_as_path;
+use crate::issues::{At, Issues};
+use crate::problem::Error;
+use punctual_base::ids::CalendarId;
+use punctual_base::rule::CalendarSpec;
+use punctual_base::time::date::CivilDate;
+use punctual_calendar::CalendarDays;
+use punctual_wire::{self as wire, limits};
+
+pub fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
+    let (mut issues, root) = (Issues::default(), At::Root);
+    same_as_path(
+        &mut issues,
+        &root.key("calendar"),
+        body.calendar.as_deref(),
+        id.as_str(),
+    );
+    let mut dates = |field, texts| {
+        dates(
+            &mut issues,
+            &root.key(field),
+            texts,
+            &limits::CALENDAR_DATES,
+        )
+    };
+    let spec = CalendarSpec {
+        description: body.description.unwrap_or_default(),
+        exclude_rules: body.exclude_rules.unwrap_or_default(),
+        include_rules: body.include_rules.unwrap_or_default(),
+        exclude_dates: dates("exclude_dates", body.exclude_dates),
+        include_dates: dates("include_dates", body.include_dates),
+    };
+    issues.length(
+        &root.key("description"),
+        spec.description.len(),
+        &limits::DESCRIPTION_BYTES,
+    );
+    for (field, rules) in [
+        ("exclude_rules", &spec.exclude_rules),
+        ("include_rules", &spec.include_rules),
+    ] {
+        let at = root.key(field);
+        issues.length(&at, rules.len(), &limits::CALENDAR_RULES);
+        for (i, rule) in rules.iter().enumerate() {
+            issues.length(&at.index(i), rule.len(), &limits::CALENDAR_RULE_BYTES);
+        }
+    }
+    if issues.is_empty()
+        && let Err(error) = CalendarDays::new(&spec)
+    {
+        issues.add_at(error.pointer, error.code, error.detail);
+    }
+    issues.finish_with(Some(spec))
+}
+
+/// What a person defined.
+pub fn spec_out(spec: &CalendarSpec) -> wire::Calendar {
+    let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
+    wire::Calendar {
+        description: Some(spec.description.clone()),
+        exclude_rules: Some(spec.exclude_rules.clone()),
+        include_rules: Some(spec.include_rules.clone()),
+        exclude_dates: texts(&spec.exclude_dates),
+        include_dates: texts(&spec.include_dates),
+        ..wire::Calendar::default()
+    }
+}

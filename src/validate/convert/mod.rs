@@ -1,0 +1,156 @@
+//! Between the types of `wire` and those of `model` and `command`.
+//!
+//! Purpose: validation with the place of every wrong field (towards the model), and concrete values for every default
+//! (towards answers). Callers: `api::actions`, handlers. Invariants:
+//! 1. Bounds come from `wire::limits` only.
+//! 2. What goes out reads back: a `PUT` of what a `GET` answered is the same definition.
+
+pub mod audit;
+pub mod batch;
+pub mod brake;
+pub mod calendar;
+pub mod chain;
+pub mod channel;
+pub mod execution;
+pub mod filters;
+pub mod http_call;
+pub mod json;
+pub mod notify;
+pub mod operation;
+pub mod outdated;
+pub mod policy;
+pub mod queue;
+pub mod rule;
+pub mod schedule;
+
+use std::collections::BTreeMap;
+
+use crate::issues::{At, Issues};
+use punctual_base::ids::{ExecutionId, InvalidName, Kind, QueueId, ScheduleId, TenantId, WorkerId};
+use punctual_model::policy::PauseInfo;
+use punctual_wire as wire;
+use punctual_wire::limits;
+
+/// A name; an invalid one is noted.
+fn name<T>(
+    issues: &mut Issues,
+    at: &At<'_>,
+    text: &str,
+    make: fn(&str) -> Result<T, InvalidName>,
+) -> Option<T> {
+    match make(text) {
+        Ok(name) => Some(name),
+        Err(why) => {
+            issues.add(at, "invalid_name", why.to_string());
+            None
+        }
+    }
+}
+
+/// A tenant's name.
+pub fn tenant(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<TenantId> {
+    name(issues, at, text, TenantId::new)
+}
+
+/// A queue's name.
+pub fn queue_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<QueueId> {
+    name(issues, at, text, QueueId::new)
+}
+
+/// A schedule's name.
+pub fn schedule_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ScheduleId> {
+    name(issues, at, text, ScheduleId::new)
+}
+
+/// An execution's name.
+pub fn execution_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ExecutionId> {
+    name(issues, at, text, ExecutionId::new)
+}
+
+pub fn kind(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<Kind> {
+    name(issues, at, text, Kind::new)
+}
+
+/// A worker's name.
+pub fn worker(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<WorkerId> {
+    fits_address(issues, at, text);
+    name(issues, at, text, WorkerId::new)
+}
+
+/// Notes a name that has calls of its own but cannot stand in their address.
+fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
+    if matches!(text, "." | "..") {
+        let detail = format!(
+            "is {text:?}, which HTTP clients remove from URLs even when it is percent-encoded; choose a name that is not just one or two dots"
+        );
+        issues.add(at, "invalid", detail);
+    }
+}
+
+/// A value given twice, in path and body, must be the same.
+pub fn same_as_path(issues: &mut Issues, at: &At<'_>, body: Option<&str>, path: &str) {
+    if let Some(body) = body.filter(|b| *b != path) {
+        let detail = format!("is {body:?}, but the path says {path:?}");
+        issues.add(at, "contradicts_path", detail);
+    }
+}
+
+/// A concurrency key. Its limits are set at an address that ends with it.
+pub fn concurrency_key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
+    fits_address(issues, at, text);
+    key(issues, at, text)
+}
+
+/// A key of the caller's own: not empty, no control characters, bounded.
+pub fn key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
+    issues.length(at, text.len(), &limits::KEY_BYTES);
+    if let Some(bad) = text.chars().find(|c| c.is_control()) {
+        issues.add(at, "invalid", format!("has the control character {bad:?}"));
+    }
+    text.to_owned()
+}
+
+/// Labels or requirements.
+pub fn labels(
+    issues: &mut Issues,
+    at: &At<'_>,
+    labels: Option<BTreeMap<String, String>>,
+) -> BTreeMap<String, String> {
+    let labels = labels.unwrap_or_default();
+    issues.length(at, labels.len(), &limits::LABELS);
+    for (name, value) in &labels {
+        let place = at.key(name);
+        label_name(issues, &place, name);
+        issues.length(&place, value.len(), &limits::LABEL_VALUE_BYTES);
+        if !name.contains(char::is_control) {
+            printable(issues, &place, value);
+        }
+    }
+    labels
+}
+
+/// Checks the name of a label.
+pub fn label_name(issues: &mut Issues, at: &At<'_>, name: &str) {
+    issues.length(at, name.len(), &limits::LABEL_KEY_BYTES);
+    printable(issues, at, name);
+    if name.contains('=') {
+        issues.add(at, "invalid", "a label's name must not contain \"=\"");
+    }
+}
+
+fn printable(issues: &mut Issues, at: &At<'_>, text: &str) {
+    if let Some(bad) = text.chars().find(|c| c.is_control()) {
+        issues.add(at, "invalid", format!("has the control character {bad:?}"));
+    }
+}
+
+/// A pause, as answered.
+#[must_use]
+pub fn paused(pause: &PauseInfo) -> wire::Paused {
+    wire::Paused {
+        by: pause.by.clone(),
+        reason: pause.reason.clone(),
+        since: pause.since.into(),
+        until: pause.until.map(Into::into),
+    }
+}

@@ -1,0 +1,50 @@
+//! Values that an earlier version stored in a schedule, and that a request may no longer introduce.
+//!
+//! Callers: `actions::schedules`. Invariant: such a value passes only where it is the stored one, so the schedule's other
+//! fields can still be changed.
+
+use super::json::is_readable;
+use super::schedule::Definition;
+use punctual_model::schedule::JobTemplate;
+use punctual_wire as wire;
+
+/// What was kept out of a body while it is checked.
+#[derive(Default)]
+pub struct Outdated {
+    payload: Option<Vec<u8>>,
+    concurrency_key: Option<String>,
+}
+
+impl Outdated {
+    pub fn take(body: &mut wire::Schedule, stored: Option<&JobTemplate>) -> Self {
+        let Some(stored) = stored else {
+            return Self::default();
+        };
+        let is_outdated = |payload: &mut wire::Json| {
+            payload.text().as_bytes() == stored.payload && !is_readable(payload)
+        };
+        let payload = body
+            .payload
+            .take_if(|it| body.http.is_none() && is_outdated(it));
+        let key = body.concurrency_key.as_mut().filter(|key| {
+            matches!(key.as_str(), "." | "..")
+                && stored.concurrency_key.as_deref() == Some(key.as_str())
+        });
+        Self {
+            payload: payload.map(|_| stored.payload.clone()),
+            // A valid key stands in, because `key_slots` requires one.
+            concurrency_key: key.map(|key| std::mem::replace(key, "key".into())),
+        }
+    }
+
+    pub fn put_back(self, mut definition: Definition) -> Definition {
+        let template = &mut definition.spec.template;
+        if let Some(payload) = self.payload {
+            template.payload = payload;
+        }
+        if self.concurrency_key.is_some() {
+            template.concurrency_key = self.concurrency_key;
+        }
+        definition
+    }
+}

@@ -1,0 +1,426 @@
+//! Schedules, in both directions.
+
+use std::collections::BTreeMap;
+
+use crate::convert::json::stored_json;
+use crate::convert::queue::{key_slots, preference, preference_out};
+use crate::convert::rule::{RuleContext, rule_or_parents, rule_out};
+use crate::convert::{
+    chain, concurrency_key, http_call, kind, labels, notify, paused, policy, queue_name,
+    same_as_path,
+};
+use crate::defaults;
+use crate::issues::{At, Issues};
+use punctual_base::ids::{Kind, QueueId, ScheduleId, TenantId};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::Compiled;
+use punctual_calendar::planner::local_ends;
+use punctual_model::execution::{Cause, ExecutionState};
+use punctual_model::history::LedgerRow;
+use punctual_model::schedule::{
+    JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord,
+};
+use punctual_wire::http_call::LABEL;
+use punctual_wire::limits;
+use punctual_wire::{self as wire, Json};
+
+/// A schedule as a person defined it, checked.
+#[derive(Clone, Debug)]
+pub struct Definition {
+    /// Queue of its executions.
+    pub queue: QueueId,
+    /// What is stored.
+    pub spec: ScheduleSpec,
+    /// Its rule, ready to be asked.
+    pub compiled: Compiled,
+}
+
+/// Towards the model. `None` when something was noted.
+pub fn definition(
+    issues: &mut Issues,
+    at: &At<'_>,
+    body: wire::FullSchedule,
+    (tenant, id): (&TenantId, &ScheduleId),
+    context: RuleContext<'_>,
+) -> Option<Definition> {
+    let after = chain::after(issues, at, &body);
+    let each = chain::each(issues, at, &body);
+    let wire = body.base;
+    let (named, owner) = (wire.schedule_id.as_deref(), wire.tenant.as_deref());
+    same_as_path(issues, &at.key("schedule_id"), named, id.as_str());
+    same_as_path(issues, &at.key("tenant"), owner, tenant.as_str());
+    let queue = match wire.queue.as_deref() {
+        None => Some(QueueId::default_queue()),
+        Some(text) => queue_name(issues, &at.key("queue"), text),
+    };
+    let description = wire.description.unwrap_or_default();
+    let (place, bound) = (at.key("description"), &limits::DESCRIPTION_BYTES);
+    issues.length(&place, description.len(), bound);
+    let template = template(
+        issues,
+        at,
+        TemplateWire {
+            kind: wire.kind.as_deref(),
+            schedule: Some(id),
+            payload: wire.payload,
+            http: wire.http,
+            view: wire.view,
+            priority: wire.priority,
+            concurrency_key: wire.concurrency_key.as_deref(),
+            labels: wire.labels,
+            requires: wire.requires,
+            key_slots: wire.key_slots,
+            prefers: wire.prefers,
+            retry: wire.retry,
+            timeouts: wire.timeouts,
+            notify: wire.notify,
+        },
+    );
+    let misfire = policy::misfire(issues, &at.key("misfire"), wire.misfire);
+    let overlap = policy::overlap(issues, &at.key("overlap"), wire.overlap);
+    let keep_for = keep_for(issues, &at.key("on_completed"), wire.on_completed.as_ref());
+    let place = at.key("pause_after_failures");
+    let pause_after_failures = wire
+        .pause_after_failures
+        .map(|n| issues.count(&place, n, &limits::PAUSE_AFTER_FAILURES));
+    let rule = rule_or_parents(issues, &at.key("rule"), (wire.rule, after), context);
+    if !issues.is_empty() {
+        return None;
+    }
+    let (rule, compiled) = rule?;
+    Some(Definition {
+        queue: queue?,
+        spec: ScheduleSpec {
+            description,
+            template: template?,
+            rule,
+            misfire,
+            overlap,
+            past: wire.past.unwrap_or_default(),
+            keep_for,
+            pause_after_failures,
+            each,
+        },
+        compiled,
+    })
+}
+
+fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>) -> Millis {
+    match given.and_then(|given| given.keep_for) {
+        Some(span) => issues.span(&at.key("keep_for"), span, &limits::KEEP_FOR_MS),
+        None => ScheduleSpec::KEEP_FOR,
+    }
+}
+
+/// The part of a schedule or submission that says what to run.
+pub struct TemplateWire<'a> {
+    /// Handler.
+    pub kind: Option<&'a str>,
+    /// The schedule, whose name stands for a kind that nobody gives; `None`: a submission.
+    pub schedule: Option<&'a ScheduleId>,
+    pub payload: Option<Json>,
+    /// Instead of both.
+    pub http: Option<wire::HttpCall>,
+    /// What of it was shown to whoever sends it back.
+    pub view: Option<wire::View>,
+    /// 0–9.
+    pub priority: Option<u8>,
+    pub concurrency_key: Option<&'a str>,
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Requirements.
+    pub requires: Option<BTreeMap<String, String>>,
+    pub key_slots: Option<u32>,
+    pub prefers: Option<wire::Preference>,
+    /// Retries.
+    pub retry: Option<wire::RetryPolicy>,
+    pub timeouts: Option<wire::Timeouts>,
+    /// Notices.
+    pub notify: Option<wire::Notify>,
+}
+
+/// Towards the model. `None` when the kind is invalid.
+pub fn template(
+    issues: &mut Issues,
+    at: &At<'_>,
+    mut wire: TemplateWire<'_>,
+) -> Option<JobTemplate> {
+    http_call::expand(issues, at, &mut wire);
+    let name = wire.schedule.map_or("", ScheduleId::as_str);
+    let kind: Option<Kind> = match wire.kind.unwrap_or(name) {
+        "" => {
+            issues.add(&at.key("kind"), "required", "is required");
+            None
+        }
+        text => kind(issues, &at.key("kind"), text),
+    };
+    let priority = wire.priority.map_or(defaults::PRIORITY, |p| {
+        let p = issues.number(&at.key("priority"), u64::from(p), &limits::PRIORITY);
+        u8::try_from(p).unwrap_or(defaults::PRIORITY)
+    });
+    let place = at.key("payload");
+    if wire.view == Some(wire::View::Basic) {
+        let detail = "is missing because the object was read in the basic view, and writing it back would erase this field; read \
+         the object with ?view=full (or remove \"view\" if the object is complete)";
+        issues.add(&place, "left_out", detail);
+    }
+    let payload = wire.payload.unwrap_or_default();
+    let payload = stored_json(issues, &place, &payload, &limits::PAYLOAD_BYTES);
+    let concurrency_key = wire
+        .concurrency_key
+        .map(|k| concurrency_key(issues, &at.key("concurrency_key"), k));
+    let labels_model = labels(issues, &at.key("labels"), wire.labels);
+    let requires = labels(issues, &at.key("requires"), wire.requires);
+    let retry = policy::retry(issues, &at.key("retry"), wire.retry);
+    let timeouts = policy::timeouts(issues, &at.key("timeouts"), wire.timeouts);
+    let teller = match wire.schedule {
+        Some(_) => notify::Teller::Schedule,
+        None => notify::Teller::Submission,
+    };
+    let notify = wire
+        .notify
+        .and_then(|wire_notify| notify::asked(issues, &at.key("notify"), wire_notify, teller));
+    Some(JobTemplate {
+        key_slots: key_slots(
+            issues,
+            &at.key("key_slots"),
+            wire.key_slots,
+            wire.concurrency_key,
+        ),
+        prefers: wire
+            .prefers
+            .map(|asked| preference(issues, &at.key("prefers"), asked)),
+        kind: kind?,
+        payload,
+        priority,
+        concurrency_key,
+        labels: labels_model,
+        requires,
+        retry,
+        timeouts,
+        notify,
+    })
+}
+
+/// What an answer needs beside the rows.
+pub struct Shown<'a> {
+    /// Name of the tenant.
+    pub tenant: &'a TenantId,
+    /// Name of the queue.
+    pub queue: String,
+    /// Leave the payload out.
+    pub basic: bool,
+    /// States of open executions, as far as they were read.
+    pub open: wire::OpenCounts,
+    /// Local time of the next occurrence.
+    pub local: Option<String>,
+    /// Warnings about the rule.
+    pub warnings: Vec<wire::Warning>,
+}
+
+#[must_use]
+pub fn schedule_out(
+    row: &Schedule,
+    status: &ScheduleStatus,
+    shown: Shown<'_>,
+) -> wire::FullSchedule {
+    let mut out = definition_out(row, shown.tenant, shown.queue, shown.basic);
+    out.base.incarnation = Some(row.incarnation);
+    out.base.generation = Some(row.generation);
+    out.base.revision = Some(row.revision.to_string());
+    out.base.status = Some(status_out(
+        row,
+        status,
+        shown.open,
+        shown.local,
+        shown.warnings,
+    ));
+    out
+}
+
+/// What a person defined, without what the server sets.
+#[must_use]
+pub fn definition_out(
+    row: &Schedule,
+    tenant: &TenantId,
+    queue: String,
+    is_basic: bool,
+) -> wire::FullSchedule {
+    let mut out = spec_out(&row.spec, queue, is_basic);
+    out.base.schedule_id = Some(row.id.to_string());
+    out.base.tenant = Some(tenant.to_string());
+    out
+}
+
+/// The same without its name.
+pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::FullSchedule {
+    let template = &spec.template;
+    let http = http_call::shown(template);
+    let mut requires = template.requires.clone();
+    if http.is_some() {
+        requires.remove(LABEL.0);
+    }
+    let told = template.notify.as_ref();
+    let told = told.map(|notify| notify::shown(notify, is_basic));
+    let is_plain = http.is_none() && !is_basic;
+    let base = wire::Schedule {
+        description: Some(spec.description.clone()),
+        kind: Some(template.kind.to_string()),
+        queue: Some(queue),
+        payload: is_plain.then(|| Json::from_stored(&template.payload)),
+        http: http.filter(|_| !is_basic),
+        view: is_basic.then_some(wire::View::Basic),
+        priority: Some(template.priority),
+        concurrency_key: template.concurrency_key.clone(),
+        labels: Some(template.labels.clone()),
+        requires: Some(requires),
+        key_slots: template.key_slots,
+        prefers: template.prefers.as_deref().map(preference_out),
+        rule: rule_out(&spec.rule),
+        misfire: Some(policy::misfire_out(&spec.misfire)),
+        overlap: Some(policy::overlap_out(&spec.overlap)),
+        past: Some(spec.past),
+        on_completed: Some(wire::OnCompleted {
+            keep_for: Some(spec.keep_for.into()),
+        }),
+        pause_after_failures: spec.pause_after_failures,
+        retry: Some(policy::retry_out(&template.retry)),
+        timeouts: Some(policy::timeouts_out(&template.timeouts)),
+        notify: Some(told.unwrap_or_default()),
+        ..wire::Schedule::default()
+    };
+    wire::Extended::new(base, chain::schedule_added(spec))
+}
+
+fn status_out(
+    row: &Schedule,
+    status: &ScheduleStatus,
+    open: wire::OpenCounts,
+    local: Option<String>,
+    warnings: Vec<wire::Warning>,
+) -> wire::ScheduleStatus {
+    let (state, pause, completed_at) = match &status.state {
+        ScheduleState::Active => (wire::ScheduleState::Active, None, None),
+        ScheduleState::Paused(pause) => (wire::ScheduleState::Paused, Some(paused(pause)), None),
+        ScheduleState::Completed { at } => (wire::ScheduleState::Completed, None, Some(*at)),
+    };
+    let recent: Vec<_> = status.recent.iter().rev().map(outcome_out).collect();
+    wire::ScheduleStatus {
+        state,
+        paused: pause,
+        completed_at: completed_at.map(Into::into),
+        next: status.next.map(|p| wire::NextOccurrence {
+            nominal_at: wire::Instant(p.nominal_at),
+            due_at: wire::Instant(p.due_at),
+            local: local.unwrap_or_default(),
+        }),
+        last: recent.first().cloned(),
+        recent,
+        open,
+        totals: wire::Totals {
+            succeeded: status.succeeded,
+            dead_lettered: status.dead_lettered,
+            cancelled: status.cancelled,
+            expired: status.expired,
+            skipped: status
+                .skipped
+                .iter()
+                .map(|(reason, n)| (reason.as_str().to_owned(), *n))
+                .chain(
+                    (status.parent_skips > 0).then(|| ("parent".to_owned(), status.parent_skips)),
+                )
+                .collect(),
+        },
+        created_count: status.created_count,
+        failures_in_row: status.failures_in_row,
+        created_at: Some(row.created_at.into()),
+        updated_at: Some(row.updated_at.into()),
+        warnings,
+        upcoming: Vec::new(),
+    }
+}
+
+fn outcome_out(outcome: &RecentOutcome) -> wire::LastOutcome {
+    wire::LastOutcome {
+        nominal_at: outcome.nominal_at.map(wire::Instant),
+        execution_id: outcome.execution.to_string(),
+        state: outcome.state,
+        finished_at: Some(outcome.finished_at.into()),
+    }
+}
+
+/// Adds one open execution to the counts by state.
+pub fn count_open(counts: &mut wire::OpenCounts, state: ExecutionState) {
+    match state {
+        ExecutionState::Waiting => counts.waiting += 1,
+        ExecutionState::Ready => counts.ready += 1,
+        ExecutionState::Leased => counts.leased += 1,
+        ExecutionState::BackingOff => counts.backing_off += 1,
+        _ => {}
+    }
+}
+
+/// What the ledger says of any execution, open or final. `at`: its nominal time; of one fired by hand, when that was.
+#[must_use]
+pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> wire::OccurrenceRecord {
+    let is_manual = cause == Cause::Triggered;
+    wire::OccurrenceRecord {
+        kind: wire::OccurrenceKind::Execution,
+        nominal_at: (!is_manual).then_some(wire::Instant(at)),
+        triggered_at: is_manual.then(|| at.into()),
+        count: 1,
+        incarnation: Some(incarnation),
+        cause: Some(cause),
+        ..wire::OccurrenceRecord::default()
+    }
+}
+
+/// A row of the ledger, towards answers.
+#[must_use]
+pub fn ledger_out(row: &LedgerRow) -> wire::FullOccurrence {
+    let mut added = wire::OccurrenceRecordAdded::default();
+    let base = match row {
+        LedgerRow::Ran {
+            nominal_at,
+            incarnation,
+            execution,
+            cause,
+            state,
+            reason,
+            ..
+        } => wire::OccurrenceRecord {
+            execution_id: Some(execution.to_string()),
+            state: Some(*state),
+            reason: Some(reason.as_str().to_owned()),
+            ..created_out(*cause, *incarnation, *nominal_at)
+        },
+        LedgerRow::Skipped {
+            incarnation,
+            record,
+        } => {
+            let parent = record.parent.as_ref();
+            added.parent = parent.map(|skip| skip.schedule.to_string());
+            added.parent_reason = parent.map(|skip| skip.reason.as_str().to_owned());
+            skipped_out(*incarnation, record)
+        }
+    };
+    wire::Extended::new(base, added)
+}
+
+fn skipped_out(incarnation: u64, record: &SkipRecord) -> wire::OccurrenceRecord {
+    let ends = record.local.as_deref().map(local_ends);
+    wire::OccurrenceRecord {
+        kind: wire::OccurrenceKind::Skipped,
+        nominal_at: Some(wire::Instant(record.from)),
+        to: Some(wire::Instant(record.to)),
+        count: record.count,
+        at_least: record.at_least,
+        incarnation: Some(incarnation),
+        reason: Some(record.reason.as_str().to_owned()),
+        blocker: record.blocker.as_ref().map(ToString::to_string),
+        local: ends.map(|(first, _)| first.to_owned()),
+        local_last: ends
+            .filter(|(a, b)| a != b)
+            .map(|(_, last)| last.to_owned()),
+        ..wire::OccurrenceRecord::default()
+    }
+}
