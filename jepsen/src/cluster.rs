@@ -3,10 +3,10 @@
 //! Nodes are named by their place (0 for the first); their numbers (`node_id`) count from 1, or are given when one is
 //! added.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use crate::http::Api;
 use crate::links::Links;
 use crate::port::Port;
+use crate::process::NodeProcess;
 use crate::procfs::{self, Usage};
 use crate::wait;
 
@@ -46,11 +47,9 @@ struct Node {
     id: u64,
     /// Where its peers reach it.
     peer: String,
-    config: PathBuf,
     data: PathBuf,
-    log: PathBuf,
     url: String,
-    child: Option<Child>,
+    process: NodeProcess,
     _ports: Arc<[Port; 2]>,
 }
 
@@ -113,6 +112,10 @@ impl Cluster {
         Ok(cluster)
     }
 
+    fn process(&self, i: usize) -> Result<&NodeProcess, String> {
+        Ok(&self.nodes.get(i).ok_or("no such node")?.process)
+    }
+
     /// Where its files are.
     #[must_use]
     pub fn dir(&self) -> &Path {
@@ -156,35 +159,23 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::spawn`].
-    pub fn spawn_as(
-        &mut self,
-        i: usize,
-        mut command: Command,
-        flags: &[&str],
-    ) -> Result<(), String> {
-        let node = self.nodes.get_mut(i).ok_or("no such node")?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(&node.log)
-            .map_err(|e| format!("{}: {e}", node.log.display()))?;
-        let errors = log.try_clone().map_err(|e| e.to_string())?;
-        let child = command
-            .args(["serve", "--config"])
-            .arg(&node.config)
-            .args(flags)
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .spawn()
-            .map_err(|e| {
-                format!(
-                    "{}: {e} (build it, or set PUNCTUAL_BIN)",
-                    binary().display()
-                )
-            })?;
-        node.child = Some(child);
-        Ok(())
+    pub fn spawn_as(&mut self, i: usize, command: Command, flags: &[&str]) -> Result<(), String> {
+        self.process(i)?.start(command, flags)
+    }
+
+    /// Compiles the C file `tests/NAME.c` for `LD_PRELOAD`, to `NAME.so` in [`Self::dir`].
+    ///
+    /// # Errors
+    /// When the compiler fails.
+    pub async fn compile_preload(&self, name: &str) -> Result<(), String> {
+        let source = format!("{}/tests/{name}.c", env!("CARGO_MANIFEST_DIR"));
+        let mut cc = tokio::process::Command::new("cc");
+        cc.args(["-shared", "-fPIC", &source, "-o"])
+            .arg(self.dir().join(format!("{name}.so")));
+        match cc.status().await {
+            Ok(status) if status.success() => Ok(()),
+            failed => Err(format!("cannot compile {source}: {failed:?}")),
+        }
     }
 
     /// Prepares an empty node numbered `id` that waits to be added (`--join`), without starting it; answers its place.
@@ -211,27 +202,21 @@ impl Cluster {
 
     /// Kills node `i` with SIGKILL.
     pub fn kill(&mut self, i: usize) {
-        if let Some(mut child) = self.nodes.get_mut(i).and_then(|n| n.child.take()) {
-            let _gone_already = child.kill();
-            let _status = child.wait();
+        if let Ok(process) = self.process(i) {
+            process.kill();
         }
     }
 
     /// Sends a signal by name (`STOP`, `CONT`, `TERM`) to node `i`.
     ///
     /// # Errors
-    /// When `kill` fails.
+    /// When the node is not running.
     pub fn signal(&self, i: usize, name: &str) -> Result<(), String> {
-        let pid = self.pid(i).ok_or("the node is not running")?;
-        let status = Command::new("kill")
-            .args([format!("-{name}"), pid.to_string()])
-            .status()
-            .map_err(|e| e.to_string())?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(format!("kill -{name} {pid} failed"))
-        }
+        self.pid(i).ok_or("the node is not running")?;
+        let signal = format!("SIG{name}")
+            .parse()
+            .map_err(|_| format!("{name} is not a signal"))?;
+        self.process(i)?.signal(signal)
     }
 
     /// Waits for the exit of node `i` after a signal.
@@ -239,14 +224,7 @@ impl Cluster {
     /// # Errors
     /// When it does not exit in time.
     pub async fn exited(&mut self, i: usize, deadline: Duration) -> Result<i32, String> {
-        let node = self.nodes.get_mut(i).ok_or("no such node")?;
-        let mut child = node.child.take().ok_or("the node is not running")?;
-        let (code, _) = wait::until("the node's exit", deadline, || {
-            let status = child.try_wait().ok().flatten();
-            async move { status.map(|s| s.code().unwrap_or(-1)) }
-        })
-        .await?;
-        Ok(code)
+        Ok(self.process(i)?.wait(deadline).await?.code().unwrap_or(-1))
     }
 
     /// Runs the binary with `words` (and JSON output, if asked for with `-o json`); answers exit code, output, errors.
@@ -295,7 +273,7 @@ impl Cluster {
     /// The process id of node `i`, while it runs.
     #[must_use]
     pub fn pid(&self, i: usize) -> Option<u32> {
-        self.nodes.get(i)?.child.as_ref().map(Child::id)
+        self.nodes.get(i)?.process.pid()
     }
 
     /// The base URL of node `i`.
@@ -316,7 +294,7 @@ impl Cluster {
     /// The configuration file of node `i`.
     #[must_use]
     pub fn config(&self, i: usize) -> PathBuf {
-        let config = self.nodes.get(i).map(|n| n.config.clone());
+        let config = self.nodes.get(i).map(|n| n.process.config.clone());
         config.unwrap_or_default()
     }
 
@@ -353,7 +331,7 @@ impl Cluster {
             .nodes
             .iter()
             .enumerate()
-            .filter(|(_, n)| n.child.is_some())
+            .filter(|(_, n)| n.process.pid().is_some())
         {
             let probe = || async {
                 let answer = api.at(i, Method::GET, "/readyz", None).await.ok()?;
@@ -361,7 +339,7 @@ impl Cluster {
             };
             let waited = wait::until("a node that is ready", deadline, probe).await;
             let ((), took) =
-                waited.map_err(|e| format!("node {}: {e}\n{}", i + 1, tail(&node.log)))?;
+                waited.map_err(|e| format!("node {}: {e}\n{}", i + 1, node.process.log_tail()))?;
             longest = longest.max(took);
         }
         // A leader may be known a moment before it can serve.
@@ -417,15 +395,16 @@ impl Cluster {
     /// Whether node `i` has logged a line with `words`.
     #[must_use]
     pub fn log_has(&self, i: usize, words: &str) -> bool {
-        let log = self.nodes.get(i).map(|n| &n.log);
-        let text = log.and_then(|log| fs::read_to_string(log).ok());
-        text.is_some_and(|text| text.contains(words))
+        self.process(i)
+            .is_ok_and(|process| process.log().contains(words))
     }
 
     /// The end of the log of node `i`.
     #[must_use]
     pub fn log_tail(&self, i: usize) -> String {
-        self.nodes.get(i).map(|n| tail(&n.log)).unwrap_or_default()
+        self.process(i)
+            .map(NodeProcess::log_tail)
+            .unwrap_or_default()
     }
 }
 
@@ -437,11 +416,12 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (i, node) in self.nodes.iter().enumerate() {
-                eprintln!("---- the last lines of node {}\n{}", i + 1, tail(&node.log));
+                eprintln!(
+                    "---- the last lines of node {}\n{}",
+                    i + 1,
+                    node.process.log_tail()
+                );
             }
-        }
-        for i in 0..self.nodes.len() {
-            self.kill(i);
         }
     }
 }
@@ -500,22 +480,9 @@ fn prepare(dir: &Path, own: &Place, founders: &[Place], extra: &str) -> Result<N
     Ok(Node {
         id: own.id,
         peer: own.reached.to_string(),
-        config,
         data,
-        log: home.join("log"),
         url: format!("http://127.0.0.1:{}", own.api),
-        child: None,
+        process: NodeProcess::new(config, home.join("log")),
         _ports: Arc::clone(&own.ports),
     })
-}
-
-fn tail(log: &Path) -> String {
-    let text = fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines
-        .iter()
-        .skip(lines.len().saturating_sub(20))
-        .copied()
-        .collect::<Vec<_>>()
-        .join("\n")
 }

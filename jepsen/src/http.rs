@@ -58,7 +58,7 @@ pub struct Api {
     client: Client,
     urls: Vec<String>,
     patience: Duration,
-    sends_token: bool,
+    token: Option<String>,
 }
 
 impl Api {
@@ -79,7 +79,7 @@ impl Api {
             client,
             urls,
             patience: Duration::from_secs(70),
-            sends_token: true,
+            token: Some(TOKEN.to_owned()),
         })
     }
 
@@ -92,8 +92,14 @@ impl Api {
 
     /// The same without a token, for a node in development mode, which rejects one.
     #[must_use]
-    pub fn anonymous(mut self) -> Self {
-        self.sends_token = false;
+    pub fn anonymous(self) -> Self {
+        self.with_token(None)
+    }
+
+    /// The same with another token than that of the test clusters.
+    #[must_use]
+    pub fn with_token(mut self, token: Option<String>) -> Self {
+        self.token = token;
         self
     }
 
@@ -127,12 +133,26 @@ impl Api {
             .urls
             .get(node % self.urls.len().max(1))
             .ok_or("no node to talk to")?;
-        let mut request = self
-            .client
-            .request(method, format!("{base}{path}"))
-            .timeout(self.patience);
-        if self.sends_token {
-            request = request.bearer_auth(TOKEN);
+        let sent = self.send(
+            (method, format!("{base}{path}")),
+            body,
+            headers,
+            self.patience,
+        );
+        sent.await.map_err(|e| format!("{base}{path}: {e}"))
+    }
+
+    /// Sends one request. The error tells whether it can have reached the node.
+    pub(crate) async fn send(
+        &self,
+        (method, url): (Method, String),
+        body: Option<&Value>,
+        headers: &[(&str, &str)],
+        timeout: Duration,
+    ) -> reqwest::Result<Answer> {
+        let mut request = self.client.request(method, url).timeout(timeout);
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
         }
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -140,19 +160,17 @@ impl Api {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let response = request
-            .send()
-            .await
-            .map_err(|e| format!("{base}{path}: {e}"))?;
+        let response = request.send().await?;
         let (status, headers) = (response.status(), response.headers().clone());
-        let bytes = response
-            .bytes()
-            .await
-            .map_err(|e| format!("{base}{path}: {e}"))?;
+        let bytes = response.bytes().await?;
+        // `parse` is compiled with the library, so it is fast in every profile.
+        let body = str::from_utf8(&bytes)
+            .ok()
+            .and_then(|text| text.parse().ok());
         Ok(Answer {
             status,
             headers,
-            body: serde_json::from_slice(&bytes).unwrap_or(Value::Null),
+            body: body.unwrap_or(Value::Null),
         })
     }
 

@@ -15,6 +15,7 @@ pub mod http;
 pub mod links;
 pub mod observe;
 pub mod port;
+mod process;
 pub mod procfs;
 pub mod skip;
 pub mod wait;

@@ -4,7 +4,6 @@
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
 use std::fs;
-use std::process::Command;
 
 use jepsen::cluster::{Cluster, command};
 use jepsen::http::Api;
@@ -44,12 +43,7 @@ async fn accept(api: &Api) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_makes_a_node_forget_neither_its_time_nor_a_correction() {
     let mut cluster = Cluster::start(1, "").await.expect("a node");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clocks.c");
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", source, "-o"])
-        .arg(cluster.dir().join("clocks.so"))
-        .status();
-    assert!(built.is_ok_and(|status| status.success()));
+    cluster.compile_preload("clocks").await.expect("a library");
     let api = cluster.api().expect("a client");
     submit(&api, &json!({"kind": "k"})).await.expect("a write");
     let kept = || async {

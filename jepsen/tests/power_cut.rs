@@ -24,12 +24,10 @@ use tokio::task::JoinSet;
 /// A cluster whose every sync is noted, from its first byte on.
 async fn watched(size: usize) -> Cluster {
     let mut cluster = Cluster::start(size, "").await.expect("a cluster");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/power_cut.c");
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", source, "-o"])
-        .arg(cluster.dir().join("syncs.so"))
-        .status();
-    assert!(built.is_ok_and(|status| status.success()));
+    cluster
+        .compile_preload("power_cut")
+        .await
+        .expect("a library");
     let all: Vec<usize> = (0..size).collect();
     for i in &all {
         cluster.kill(*i);
@@ -42,7 +40,7 @@ async fn watched(size: usize) -> Cluster {
 async fn switch_on(cluster: &mut Cluster, nodes: &[usize]) {
     for i in nodes {
         let mut command = Command::new(binary());
-        command.env("LD_PRELOAD", cluster.dir().join("syncs.so"));
+        command.env("LD_PRELOAD", cluster.dir().join("power_cut.so"));
         command.env("SYNCED", cluster.dir());
         cluster.spawn_as(*i, command, &[]).expect("a process");
     }

@@ -1,7 +1,10 @@
 //! W15: what a firing, a grant and a renewal cost beside more and more that rests, as figures and as a picture.
 
+use std::error::Error;
+use std::path::Path;
 use std::time::Duration;
 
+use plotters::prelude::*;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -17,10 +20,14 @@ const LONG: Duration = Duration::from_secs(1_800);
 const SAMPLE: usize = 10_000;
 const TURNS: usize = 3;
 /// Field, words and colour.
-const SERIES: [(&str, &str, &str); 3] = [
-    ("fire_us", "fire, grant, complete", "#b45309"),
-    ("grant_us", "grant, complete", "#1d4ed8"),
-    ("renew_us", "renew", "#047857"),
+const SERIES: [(&str, &str, RGBColor); 3] = [
+    (
+        "fire_us",
+        "fire, grant, complete",
+        RGBColor(0xb4, 0x53, 0x09),
+    ),
+    ("grant_us", "grant, complete", RGBColor(0x1d, 0x4e, 0xd8)),
+    ("renew_us", "renew", RGBColor(0x04, 0x78, 0x57)),
 ];
 
 /// The costs beside 100 to a million (by `scale`) resting schedules and as many finished executions. The sizes take turns, and each
@@ -116,38 +123,69 @@ async fn sample(cluster: &Cluster) -> Result<[Cost; 3], String> {
     Ok([fire_us, grant_us, renew_us])
 }
 
-/// SVG of the figures of five sizes, a decade apart.
-#[must_use]
-pub fn plot(points: &[Value]) -> String {
-    let cost = |point: &Value, field: &str| point[field].as_f64().unwrap_or(0.0);
-    let costs = points
-        .iter()
-        .flat_map(|point| SERIES.map(|(field, ..)| cost(point, field)));
-    let top = costs.fold(1.0, f64::max);
-    let (x, y) = (|i: usize| 50 + i * 110, |us: f64| 260.0 - us / top * 190.0);
-    let mut svg = String::from(
-        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 680 320' font-family='sans-serif' font-size='13' text-anchor='middle'>\n\
-         <rect width='680' height='320' fill='white'/><path d='M30 260H510' stroke='gray'/>\n\
-         <text x='270' y='24' font-weight='bold'>Server CPU per execution without compaction, µs</text>\n\
-         <text x='270' y='305'>resting schedules, and as many finished executions</text>\n",
-    );
-    for (i, point) in points.iter().enumerate() {
-        svg += &format!("<text x='{}' y='280'>{}</text>\n", x(i), point["size"]);
+/// Writes an SVG chart of the costs at each size.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn plot(points: &[Value], file: &Path) -> Result<(), Box<dyn Error>> {
+    let costs = |field: &'static str| {
+        points
+            .iter()
+            .map(move |point| point[field].as_f64().unwrap_or(0.0))
+            .enumerate()
+    };
+    let all = SERIES.into_iter().flat_map(|(field, ..)| costs(field));
+    let top = all.fold(1.0_f64, |top, (_, us)| top.max(us));
+    let area = SVGBackend::new(file, (680, 320)).into_drawing_area();
+    area.fill(&WHITE)?;
+    let mut chart = ChartBuilder::on(&area)
+        .caption(
+            "Server CPU per execution without compaction, µs",
+            ("sans-serif", 18),
+        )
+        .margin_right(30)
+        .x_label_area_size(45)
+        .y_label_area_size(45)
+        .build_cartesian_2d(0..points.len().saturating_sub(1), 0.0..top * 1.5)?;
+    let size = |i: &usize| points.get(*i).map(|point| point["size"].to_string());
+    chart
+        .configure_mesh()
+        .max_light_lines(0)
+        .x_desc("stored schedules, and as many finished executions")
+        .x_label_formatter(&|i| size(i).unwrap_or_default())
+        .draw()?;
+    for (field, name, colour) in SERIES {
+        let style = colour.stroke_width(2);
+        chart
+            .draw_series(LineSeries::new(costs(field), style))?
+            .label(name)
+            .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
     }
-    for (field, words, colour) in SERIES {
-        let (mut line, mut last) = (String::new(), 0.0);
-        for (i, us) in points.iter().map(|point| cost(point, field)).enumerate() {
-            last = y(us);
-            line += &format!("{},{last:.0} ", x(i));
-            svg += &format!(
-                "<text x='{}' y='{last:.0}' dy='-8' fill='{colour}'>{us:.0}</text>\n",
-                x(i)
-            );
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::UpperRight)
+        .draw()?;
+    Ok(area.present()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chart_names_each_size_and_series() {
+        let point = |size: u64| json!({"size": size, "fire_us": 90, "grant_us": 50, "renew_us": 9});
+        let file = tempfile::NamedTempFile::new().unwrap();
+        plot(&[1_234, 12_345, 123_456].map(point), file.path()).unwrap();
+        let svg = std::fs::read_to_string(file.path()).unwrap();
+        for text in [
+            "1234\n",
+            "12345\n",
+            "123456\n",
+            "fire, grant, complete",
+            "renew",
+        ] {
+            assert!(svg.contains(text), "{text}");
         }
-        svg += &format!(
-            "<polyline points='{line}' fill='none' stroke='{colour}' stroke-width='2'/>\n\
-             <text x='515' y='{last:.0}' text-anchor='start' fill='{colour}'>{words}</text>\n"
-        );
     }
-    svg + "</svg>\n"
 }

@@ -122,8 +122,7 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     if let Some(file) = &options.plot {
         let points = all.iter().filter(|(name, _)| name.starts_with("W15"));
         let points: Vec<_> = points.map(|(_, figures)| figures.clone()).collect();
-        std::fs::write(file, decades::plot(&points))
-            .map_err(|e| format!("{}: {e}", file.display()))?;
+        decades::plot(&points, file).map_err(|e| format!("{}: {e}", file.display()))?;
     }
     Ok(all)
 }

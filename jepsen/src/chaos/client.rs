@@ -15,6 +15,7 @@ use super::dice::Dice;
 use super::history::{Call, Outcome};
 use super::run::Run;
 use super::{Fallible, Fields, insist, rest, signed};
+use crate::http::Api;
 
 /// The fields of answers that are kept: the others would make a history ten times as long.
 const KEPT: &str = "action after applied_index at at_least attempt attempts cause clock_ahead_ms concurrency_key count \
@@ -109,8 +110,7 @@ type Reply = (Outcome, Value, String);
 
 pub(super) struct Servers {
     pub(super) urls: Vec<String>,
-    http: reqwest::Client,
-    token: Option<String>,
+    http: Api,
     turn: Cell<usize>,
     /// Short while there are faults, so that a silent node holds nobody for long.
     pub(super) timeout: Cell<Duration>,
@@ -120,12 +120,10 @@ impl Servers {
     pub(super) const CALM: Duration = Duration::from_secs(20);
 
     pub(super) fn new(urls: Vec<String>, token: Option<String>) -> Fallible<Self> {
-        crate::http::install_tls();
-        let http = reqwest::Client::builder().no_proxy().build()?;
+        let http = Api::new(urls.clone())?.with_token(token);
         Ok(Self {
             urls,
             http,
-            token,
             turn: Cell::new(0),
             timeout: Cell::new(Self::CALM),
         })
@@ -142,23 +140,24 @@ impl Servers {
             self.urls[node % self.urls.len()],
             request.path
         );
-        let mut http = self.http.request(request.method.clone(), url);
-        if let Some(token) = &self.token {
-            http = http.bearer_auth(token);
-        }
-        if let Some((name, value)) = &request.header {
-            http = http.header(*name, value);
-        }
-        if !request.body.is_null() {
-            http = http.json(&request.body);
-        }
-        let response = http.timeout(self.timeout.get()).send().await?;
-        let status = response.status().as_u16();
-        let index = response.headers().get("x-log-index");
-        let index = index.and_then(|text| text.to_str().ok()?.parse::<i64>().ok());
-        // `parse` is compiled with the library, so it is fast in every profile.
-        let body = response.text().await?.parse().ok().filter(Value::is_object);
-        let mut body = body.unwrap_or_else(|| json!({}));
+        let header = request
+            .header
+            .as_ref()
+            .map(|(name, value)| (*name, value.as_str()));
+        let body = Some(&request.body).filter(|body| !body.is_null());
+        let response = self
+            .http
+            .send(
+                (request.method.clone(), url),
+                body,
+                header.as_slice(),
+                self.timeout.get(),
+            )
+            .await?;
+        let (status, index) = (response.status.as_u16(), response.number("x-log-index"));
+        let mut body = Some(response.body)
+            .filter(Value::is_object)
+            .unwrap_or_else(|| json!({}));
         let error = format!("{status} {}", body.text("code"));
         slim(&mut body);
         if let Some(index) = index {

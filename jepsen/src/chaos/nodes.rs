@@ -2,17 +2,14 @@
 //!
 //! A node is named by its place, from 0. One that replaces it has the same place and address, and a new number.
 //! Callers: `run`, `nemesis`.
-//! Invariant: a signal goes only to a child that has not been waited for, so never to a stranger with its process id.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -20,8 +17,9 @@ use tokio::process::Command;
 use super::history::History;
 use super::network::Network;
 use super::run::Options;
-use super::{Fallible, PATIENCE, compile, execute, require, rest};
+use super::{Fallible, PATIENCE, compile, execute, require};
 use crate::cluster::{TOKEN, binary};
+use crate::process::NodeProcess;
 
 /// `max_clock_leap` of these clusters: less than the default, so that a run of a minute can see it broken.
 pub(super) const CLOCK_LEAP_MS: i64 = 10_000;
@@ -54,37 +52,17 @@ pub(super) struct Node {
     pub(super) is_excused: Cell<bool>,
     /// Which side of an upgrade it plays from its next start.
     pub(super) version: Cell<Option<&'static str>>,
-    config: PathBuf,
-    log: PathBuf,
+    pub(super) process: NodeProcess,
     dials: File,
-    child: RefCell<Option<Child>>,
 }
 
 impl Node {
-    pub(super) fn pid(&self) -> Option<u32> {
-        self.child.borrow().as_ref().map(Child::id)
-    }
-
-    pub(super) fn signal(&self, signal: Signal) -> Fallible {
-        if let Some(pid) = self.pid() {
-            kill(Pid::from_raw(pid.try_into()?), signal)?;
-        }
-        Ok(())
-    }
-
     /// Sends the signal and waits for the end.
     pub(super) async fn stop(&self, signal: Signal) -> Fallible {
-        self.signal(signal)?;
-        let Some(mut child) = self.child.take() else {
-            return Ok(());
-        };
-        let end = tokio::time::Instant::now() + PATIENCE;
-        while child.try_wait()?.is_none() {
-            if tokio::time::Instant::now() > end {
-                self.child.replace(Some(child));
-                return Err(format!("{} does not end after {signal}", self.url).into());
-            }
-            rest(20).await;
+        if self.process.pid().is_some() {
+            self.process.signal(signal)?;
+            let exited = self.process.wait(PATIENCE).await;
+            exited.map_err(|_| format!("{} does not end after {signal}", self.url))?;
         }
         Ok(())
     }
@@ -101,12 +79,8 @@ impl Node {
         Ok(i64::from_ne_bytes(bytes))
     }
 
-    pub(super) fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
-    }
-
     pub(super) fn snapshots_received(&self) -> usize {
-        self.log().matches("receiving a snapshot").count()
+        self.process.log().matches("receiving a snapshot").count()
     }
 }
 
@@ -148,10 +122,11 @@ impl Nodes {
                 machine,
                 is_excused: Cell::new(false),
                 version: Cell::new(None),
-                config: dir.join(format!("node-{id}.toml")),
-                log: dir.join(format!("node-{id}.log")),
+                process: NodeProcess::new(
+                    dir.join(format!("node-{id}.toml")),
+                    dir.join(format!("node-{id}.log")),
+                ),
                 dials,
-                child: RefCell::new(None),
             });
         }
         let settings = format!(
@@ -178,35 +153,26 @@ impl Nodes {
             peers.is_empty(),
             self.settings
         );
-        Ok(fs::write(&node.config, text)?)
+        Ok(fs::write(&node.process.config, text)?)
     }
 
     /// Unless it runs.
     pub(super) fn start(&self, place: usize) -> Fallible {
         let node = &self.all[place];
-        if node.pid().is_some() {
+        if node.process.pid().is_some() {
             return Ok(());
         }
-        let log = File::options().create(true).append(true).open(&node.log)?;
         let mut command = self.network.enter(place);
         command.arg(format!(
             "LD_PRELOAD={}/machine.so",
             self.scratch.path().display()
         ));
-        command
-            .arg(binary())
-            .args(["serve", "--config"])
-            .arg(&node.config);
-        if let Some(version) = node.version.get() {
-            command.args(["--rehearse-upgrade", version]);
-        }
+        command.arg(binary());
         // In a group of its own, so that Ctrl-C reaches only the harness.
         command.env("CHAOS_MACHINE", &node.machine).process_group(0);
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
-        node.child.replace(Some(command.spawn()?));
+        let upgrade = node.version.get().map(|side| ["--rehearse-upgrade", side]);
+        node.process
+            .start(command, upgrade.as_slice().as_flattened())?;
         node.is_excused.set(false);
         Ok(())
     }
@@ -229,16 +195,10 @@ impl Nodes {
     /// Notes which nodes have stopped by themselves.
     pub(super) fn reap(&self, history: &History) {
         for (place, node) in self.all.iter().enumerate() {
-            let ended = node
-                .child
-                .borrow_mut()
-                .as_mut()
-                .and_then(|c| c.try_wait().ok()?);
-            if let Some(status) = ended {
-                node.child.take();
+            if let Some(status) = node.process.try_wait() {
                 let exit = json!({
                     "node": place + 1, "code": status.code(), "excused": node.is_excused.get(),
-                    "said": node.log().lines().last(),
+                    "said": node.process.log().lines().last(),
                 });
                 history.note("", "exit", exit);
             }

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::process::Command;
 
 use jepsen::cluster::{Cluster, command};
 use jepsen::http::Api;
@@ -208,12 +207,7 @@ fn restart(cluster: &mut Cluster, node: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diamond_runs_once_a_day_for_a_month_while_leaders_are_killed() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clocks.c");
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", source, "-o"])
-        .arg(cluster.dir().join("clocks.so"))
-        .status();
-    assert!(built.is_ok_and(|status| status.success()));
+    cluster.compile_preload("clocks").await.expect("a library");
     let ahead = File::create(cluster.dir().join("ahead")).expect("a file");
     (0..3).for_each(|node| restart(&mut cluster, node));
     cluster.ready(WIDE).await.expect("a leader");

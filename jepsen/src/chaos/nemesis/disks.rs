@@ -122,7 +122,7 @@ impl Strike<'_> {
         self.nodes()?.start(self.order[0])?;
         node.is_excused.set(true);
         rest(self.ms).await;
-        let fate = if node.pid().is_some() {
+        let fate = if node.process.pid().is_some() {
             "ran on"
         } else {
             "stopped"

@@ -38,18 +38,22 @@ impl Strike<'_> {
 
     pub(super) async fn pause(&mut self) -> Fallible<Effect> {
         let victims = self.victims()?;
-        victims.iter().try_for_each(|node| node.signal(SIGSTOP))?;
+        victims
+            .iter()
+            .try_for_each(|node| node.process.signal(SIGSTOP))?;
         rest(self.ms).await;
-        victims.iter().try_for_each(|node| node.signal(SIGCONT))?;
+        victims
+            .iter()
+            .try_for_each(|node| node.process.signal(SIGCONT))?;
         Ok(Effect::Installed(self.named(victims.len())))
     }
 
     /// What a CPU quota does, without rights and without load on the machine.
     pub(super) async fn starve(&self) -> Fallible<Effect> {
         for _ in 0..self.ms / 200 {
-            self.victim()?.signal(SIGSTOP)?;
+            self.victim()?.process.signal(SIGSTOP)?;
             rest(190).await;
-            self.victim()?.signal(SIGCONT)?;
+            self.victim()?.process.signal(SIGCONT)?;
             rest(10).await;
         }
         Ok(Effect::Installed(self.named(1)))
@@ -72,7 +76,7 @@ impl Strike<'_> {
 
     pub(super) async fn descriptors(&self) -> Fallible<Effect> {
         let node = self.victim()?;
-        let Some(pid) = node.pid() else {
+        let Some(pid) = node.process.pid() else {
             return Ok(Effect::Skipped("the node is down"));
         };
         node.is_excused.set(true);
@@ -84,7 +88,7 @@ impl Strike<'_> {
         };
         rest(self.ms).await;
         let raise = format!("prlimit -p {pid} --nofile={}:", before.trim());
-        if node.pid() == Some(pid) && shell(&raise).await.is_err() {
+        if node.process.pid() == Some(pid) && shell(&raise).await.is_err() {
             node.stop(SIGKILL).await?;
         }
         Ok(Effect::Installed(self.named(1)))

@@ -1,23 +1,34 @@
 //! An SVG plot over the time of a run, with the faults shaded and named. All plots of a report share the axis.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use plotters::prelude::*;
 
 use super::escaped;
 use crate::chaos::check::Facts;
 use crate::chaos::history::{MS, Outcome};
-use crate::chaos::{Fields, signed};
+use crate::chaos::{Fallible, Fields, signed};
 
-const LEFT: i64 = 130;
+const LEFT: u32 = 130;
 const WIDTH: i64 = 1050;
 /// Two lines for the names of faults, one for each lane. A name without room tries the other.
 const TOP: i64 = 30;
+const FONT: (&str, i32) = ("sans-serif", 13);
 pub(super) const ROW: i64 = 16;
-const INK: &str = "#566072";
+
+/// Pixels from the start of the run, and down from the top of the plot.
+type Point = (i64, i64);
 
 pub(super) struct Canvas {
     pub(super) span: i64,
     height: i64,
-    svg: String,
+    /// Grid lines, with their names.
+    levels: BTreeMap<i64, String>,
+    /// With their tooltips.
+    bars: Vec<([Point; 2], RGBAColor, String)>,
+    labels: Vec<(Point, RGBAColor, String)>,
+    curves: Vec<(Vec<Point>, RGBAColor)>,
     /// Each is drawn once, which bounds the report of a long run.
     dots: BTreeSet<(&'static str, i64, i64)>,
 }
@@ -33,7 +44,10 @@ impl Canvas {
         let mut canvas = Self {
             span,
             height,
-            svg: String::new(),
+            levels: BTreeMap::new(),
+            bars: Vec::new(),
+            labels: Vec::new(),
+            curves: Vec::new(),
             dots: BTreeSet::new(),
         };
         let mut free = [0, 0];
@@ -53,43 +67,25 @@ impl Canvas {
             let x = canvas.x(fault.start) + 2;
             if let Some(line) = [lane, 1 - lane].into_iter().find(|line| x >= free[*line]) {
                 let top = [-TOP, -TOP / 2][line];
-                canvas.label(x, top + 11, "start", colour, &fault.f);
+                canvas.label(x, top + 2, colour, &fault.f);
                 free[line] = x + signed(fault.f.len()) * 6;
             }
         }
-        let seconds = span / MS / 1000;
-        let step = [1, 5, 10, 30, 60, 300, 900]
-            .into_iter()
-            .find(|step| seconds / step < 16)
-            .unwrap_or(3600);
-        for second in (0..=seconds / step).map(|n| n * step) {
-            canvas.label(
-                canvas.x(second * 1000 * MS),
-                height + 15,
-                "middle",
-                INK,
-                &format!("{second} s"),
-            );
-        }
-        canvas.level(height, "");
         canvas
     }
 
     pub(super) fn x(&self, time: i64) -> i64 {
-        LEFT + time.clamp(0, self.span) * WIDTH / self.span
+        time.clamp(0, self.span) * WIDTH / self.span
     }
 
-    pub(super) fn label(&mut self, x: i64, y: i64, anchor: &str, colour: &str, text: &str) {
-        self.svg += &format!(
-            "<text x={x} y={y} text-anchor={anchor} fill={colour}>{}</text>",
-            escaped(text)
-        );
+    pub(super) fn label(&mut self, x: i64, y: i64, colour: &str, text: &str) {
+        self.labels
+            .push(((x, y), colour_of(colour), text.to_owned()));
     }
 
     /// A line across, with its name on the left.
     pub(super) fn level(&mut self, y: i64, name: &str) {
-        self.svg += &format!("<path d='M{LEFT} {y}h{WIDTH}' stroke='#0000001a'/>");
-        self.label(LEFT - 8, y + 4, "end", INK, name);
+        self.levels.insert(y, name.to_owned());
     }
 
     /// Names the nth row; answers its top and height.
@@ -105,14 +101,9 @@ impl Canvas {
         colour: &str,
         tip: &str,
     ) {
-        let (x, width, tip) = (
-            self.x(from),
-            (self.x(to) - self.x(from)).max(2),
-            escaped(tip),
-        );
-        self.svg += &format!(
-            "<rect x={x} y={y} width={width} height={height} fill={colour}><title>{tip}</title></rect>"
-        );
+        let (left, right) = (self.x(from), self.x(to));
+        let corners = [(left, y), (right.max(left + 2), y + height)];
+        self.bars.push((corners, colour_of(colour), escaped(tip)));
     }
 
     pub(super) fn dot(&mut self, time: i64, y: i64, colour: &'static str) {
@@ -120,31 +111,95 @@ impl Canvas {
     }
 
     pub(super) fn curve(&mut self, points: impl Iterator<Item = (i64, i64)>, colour: &str) {
-        let points: Vec<_> = points
-            .map(|(time, y)| format!("{},{y}", self.x(time)))
-            .collect();
-        self.svg += &format!(
-            "<polyline points='{}' fill=none stroke={colour} stroke-width='1.5'/>",
-            points.join(" ")
-        );
+        let points = points.map(|(time, y)| (self.x(time), y)).collect();
+        self.curves.push((points, colour_of(colour)));
     }
 
-    pub(super) fn finish(mut self, title: &str, legend: &[(&str, &str)]) -> String {
-        self.svg.extend(
-            self.dots
-                .iter()
-                .map(|(colour, x, y)| format!("<circle cx={x} cy={y} r=1.7 fill='{colour}b0'/>")),
-        );
-        let keys: Vec<_> = legend
-            .iter()
-            .map(|(colour, name)| {
-                format!(" <span><i style='background:{colour}'></i>{name}</span>")
-            })
-            .collect();
-        let (keys, height) = (keys.concat(), TOP + self.height + 20);
-        format!(
-            "<h2>{title}{keys}</h2><svg role=img aria-label='{title}' viewBox='0 -{TOP} 1200 {height}'>{}</svg>",
-            self.svg
-        )
+    pub(super) fn finish(self, title: &str, legend: &[(&str, &str)]) -> String {
+        let mut svg = String::new();
+        match self.draw(&mut svg) {
+            Ok(tooltips) => svg = svg.replace("</svg>", &(tooltips + "</svg>")),
+            Err(error) => svg = escaped(&format!("The plot cannot be drawn: {error}")),
+        }
+        let key = |(colour, name): &(&str, &str)| {
+            format!(" <span><i style='background:{colour}'></i>{name}</span>")
+        };
+        let keys: String = legend.iter().map(key).collect();
+        format!("<h2>{title}{keys}</h2><div role=img aria-label='{title}'>{svg}</div>")
     }
+
+    /// The marks of the time axis, with their names.
+    fn ticks(&self) -> BTreeMap<i64, String> {
+        let seconds = self.span / MS / 1000;
+        let step = [1, 5, 10, 30, 60, 300, 900]
+            .into_iter()
+            .find(|step| seconds / step < 16)
+            .unwrap_or(3600);
+        let marks = (0..=seconds / step).map(|n| n * step);
+        marks
+            .map(|second| (self.x(second * 1000 * MS), format!("{second} s")))
+            .collect()
+    }
+
+    /// Returns the tooltips of the bars as SVG, because `plotters` has none.
+    fn draw(&self, svg: &mut String) -> Fallible<String> {
+        let size = (
+            LEFT + u32::try_from(WIDTH)? + 20,
+            u32::try_from(TOP + self.height)? + 20,
+        );
+        let area = SVGBackend::with_string(svg, size).into_drawing_area();
+        let ticks = self.ticks();
+        let axis = |range: Range<i64>, names: &BTreeMap<i64, String>| {
+            range.with_key_points(names.keys().copied().collect())
+        };
+        let mut chart = ChartBuilder::on(&area)
+            .margin_right(20)
+            .x_label_area_size(20)
+            .y_label_area_size(LEFT)
+            .build_cartesian_2d(
+                axis(0..WIDTH, &ticks),
+                axis(self.height..-TOP, &self.levels),
+            )?;
+        chart
+            .configure_mesh()
+            .disable_x_mesh()
+            .axis_style(BLACK.mix(0.1))
+            .bold_line_style(BLACK.mix(0.1))
+            .label_style(FONT)
+            .x_label_formatter(&|x| ticks.get(x).cloned().unwrap_or_default())
+            .y_label_formatter(&|y| self.levels.get(y).cloned().unwrap_or_default())
+            .draw()?;
+        for (corners, colour, _) in &self.bars {
+            chart.draw_series([Rectangle::new(*corners, colour.filled())])?;
+        }
+        for (colour, x, y) in &self.dots {
+            let style = colour_of(colour).mix(0.7).filled();
+            chart.draw_series([Circle::new((*x, *y), 2, style)])?;
+        }
+        for (points, colour) in &self.curves {
+            chart.draw_series([PathElement::new(points.clone(), colour.stroke_width(2))])?;
+        }
+        for (at, colour, text) in &self.labels {
+            let style = FONT.into_font().color(colour);
+            chart.draw_series([Text::new(text.clone(), *at, style)])?;
+        }
+        area.present()?;
+        let tooltip = |(corners, _, tip): &([Point; 2], RGBAColor, String)| {
+            let [(x, y), (right, bottom)] = corners.map(|corner| chart.backend_coord(&corner));
+            format!(
+                "<path d='M{x} {y}H{right}V{bottom}H{x}' fill=transparent><title>{tip}</title></path>"
+            )
+        };
+        Ok(self.bars.iter().map(tooltip).collect())
+    }
+}
+
+/// Parses `#rrggbb` or `#rrggbbaa`.
+fn colour_of(text: &str) -> RGBAColor {
+    let byte = |at: usize| {
+        text.get(at..at + 2)
+            .and_then(|hex| u8::from_str_radix(hex, 16).ok())
+            .unwrap_or(u8::MAX)
+    };
+    RGBAColor(byte(1), byte(3), byte(5), f64::from(byte(7)) / 255.0)
 }

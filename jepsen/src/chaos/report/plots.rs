@@ -47,13 +47,7 @@ fn leaders(facts: &Facts) -> String {
                 &format!("term {}", same[0].value["term"]),
             );
             if colour == GREEN && canvas.x(to) - canvas.x(from) > 14 {
-                canvas.label(
-                    canvas.x(from) + 2,
-                    row.0 + 10,
-                    "start",
-                    "#fff",
-                    &term.to_string(),
-                );
+                canvas.label(canvas.x(from) + 2, row.0 + 2, "#ffffff", &term.to_string());
             }
         }
     }

@@ -1,0 +1,117 @@
+//! Starts and stops the process of one node. The black-box tests, the benchmarks and the chaos runs all use it.
+//!
+//! Invariant: a signal goes only to a child that has not been waited for, so never to another process that reuses its id.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::cluster::binary;
+use crate::wait;
+
+/// A node that can be started many times. Dropping it kills the process.
+pub(crate) struct NodeProcess {
+    pub(crate) config: PathBuf,
+    log: PathBuf,
+    child: Mutex<Option<Child>>,
+}
+
+impl NodeProcess {
+    /// Each start reads the file `config`, and appends its output to the file `log`.
+    pub(crate) fn new(config: PathBuf, log: PathBuf) -> Self {
+        Self {
+            config,
+            log,
+            child: Mutex::new(None),
+        }
+    }
+
+    fn child(&self) -> MutexGuard<'_, Option<Child>> {
+        self.child.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `punctual serve`. `command` ends with the binary, and may begin with a wrapper that executes it.
+    pub(crate) fn start(&self, mut command: Command, flags: &[&str]) -> Result<(), String> {
+        let in_log = |error: io::Error| format!("{}: {error}", self.log.display());
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&self.log)
+            .map_err(in_log)?;
+        let child = command
+            .args(["serve", "--config"])
+            .arg(&self.config)
+            .args(flags)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().map_err(in_log)?)
+            .stderr(log)
+            .spawn()
+            .map_err(|error| {
+                format!(
+                    "{}: {error} (build it, or set PUNCTUAL_BIN)",
+                    binary().display()
+                )
+            })?;
+        *self.child() = Some(child);
+        Ok(())
+    }
+
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.child().as_ref().map(Child::id)
+    }
+
+    /// Does nothing if the node is not running.
+    pub(crate) fn signal(&self, signal: Signal) -> Result<(), String> {
+        let Some(pid) = self.pid().and_then(|pid| i32::try_from(pid).ok()) else {
+            return Ok(());
+        };
+        kill(Pid::from_raw(pid), signal)
+            .map_err(|error| format!("{signal} to process {pid}: {error}"))
+    }
+
+    /// Sends SIGKILL, and waits for the exit.
+    pub(crate) fn kill(&self) {
+        if let Some(mut child) = self.child().take() {
+            let _gone_already = child.kill();
+            let _status = child.wait();
+        }
+    }
+
+    /// The exit status, if the process has ended since the last call.
+    pub(crate) fn try_wait(&self) -> Option<ExitStatus> {
+        let mut child = self.child();
+        let status = child.as_mut()?.try_wait().ok()??;
+        *child = None;
+        Some(status)
+    }
+
+    /// Waits until the process exits.
+    pub(crate) async fn wait(&self, deadline: Duration) -> Result<ExitStatus, String> {
+        self.pid().ok_or("the node is not running")?;
+        let exited = || std::future::ready(self.try_wait());
+        Ok(wait::until("the node's exit", deadline, exited).await?.0)
+    }
+
+    pub(crate) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// The last 20 lines of the log.
+    pub(crate) fn log_tail(&self) -> String {
+        let log = self.log();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(20)..].join("\n")
+    }
+}
+
+impl Drop for NodeProcess {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
