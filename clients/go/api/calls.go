@@ -4601,7 +4601,8 @@ type SubmitBatch struct {
 
 // SubmitBatchResult: Response body of `executions:batch`.
 type SubmitBatchResult struct {
-	// One result for each submission, in request order.
+	// One result for each submission, in request order. With `Prefer: compact`, a result can cover several: see
+	// `next_ids`.
 	Items []SubmitResult `json:"items"`
 
 	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
@@ -4683,7 +4684,7 @@ type SubmitExecution struct {
 
 // SubmitResult: The result of one submission in a batch.
 type SubmitResult struct {
-	// The execution's `ETag`. Present together with `execution` or `like_previous`.
+	// The execution's `ETag`. Present together with `execution`.
 	Etag *string `json:"etag,omitempty"`
 
 	// The response body that the item would have received alone. Present only with `Prefer: return=representation`.
@@ -4692,9 +4693,13 @@ type SubmitResult struct {
 	// Id of the new or existing execution; `null` if the item was rejected.
 	ExecutionID *string `json:"execution_id"`
 
-	// Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
-	// equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
-	LikePrevious *bool `json:"like_previous,omitempty"`
+	// Only with `Prefer: return=representation; compact`: the ids of the next submissions, which have no result of
+	// their own. Each was created, and its execution differs from this `execution` only in `execution_id` and
+	// `revision`.
+	NextIDs []string `json:"next_ids,omitempty"`
+
+	// The revision of each execution in `next_ids`.
+	NextRevisions []string `json:"next_revisions,omitempty"`
 
 	// `created`, `existing` or `replaced`; `null` if the item was rejected.
 	Outcome *string `json:"outcome"`

@@ -48,6 +48,13 @@ def test_a_response_from_something_else_raises(mock, submit, reply, words):
         submit(mock(lambda _: reply).url)
 
 
+def test_another_services_json_raises_on_every_kind_of_route(mock):
+    client = punctual.Client(mock(lambda _: (200, {"ok": True, "status": "accepted"})).url)
+    for call in (client.list_queues, lambda: client.cancel_execution("default", "a")):
+        with pytest.raises(punctual.Refused, match="not from Punctual"):
+            call()
+
+
 def test_health_checks_and_claims_from_one_queue_work(client, queue):
     client.call("GET", "/readyz")
     assert client.claim_from_queue(queue, {"worker_id": "w", "wait_ms": 0})["leases"] == []

@@ -3622,7 +3622,10 @@ export interface SubmitBatch {
 
 /** Response body of `executions:batch`. */
 export interface SubmitBatchResult {
-  /** One result for each submission, in request order. */
+  /**
+   * One result for each submission, in request order. With `Prefer: compact`, a result can cover several: see
+   * `next_ids`.
+   */
   items: SubmitResult[];
   /**
    * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
@@ -3690,17 +3693,19 @@ export interface SubmitExecution {
 
 /** The result of one submission in a batch. */
 export interface SubmitResult {
-  /** The execution's `ETag`. Present together with `execution` or `like_previous`. */
+  /** The execution's `ETag`. Present together with `execution`. */
   etag?: string | null;
   /** The response body that the item would have received alone. Present only with `Prefer: return=representation`. */
   execution?: Execution | null;
   /** Id of the new or existing execution; `null` if the item was rejected. */
   execution_id: string | null;
   /**
-   * Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
-   * equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+   * Only with `Prefer: return=representation; compact`: the ids of the next submissions, which have no result of their
+   * own. Each was created, and its execution differs from this `execution` only in `execution_id` and `revision`.
    */
-  like_previous?: boolean | null;
+  next_ids?: string[] | null;
+  /** The revision of each execution in `next_ids`. */
+  next_revisions?: string[] | null;
   /** `created`, `existing` or `replaced`; `null` if the item was rejected. */
   outcome: string | null;
   /** Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result. */

@@ -6,6 +6,7 @@ import { Calls, type CallParts, type Execution, type SubmitExecution } from "./c
 import type { Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
 import { encode, isObject } from "./json.js";
+import { RESPONSE_FIELDS } from "./response-fields.js";
 import type { ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
 
@@ -116,10 +117,11 @@ export class Client extends Calls {
     };
     const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
     const field = requiredField(method, path);
-    if (field && !(isObject(value) && field in value)) {
+    const fields = field ? [field] : isObject(value) ? knownFields(`${method} ${path}`) : [];
+    if (fields.length > 0 && !(isObject(value) && fields.some((name) => name in value))) {
       throw notPunctual(
         200,
-        `the response to ${path} has no ${field}; is ${this.servers.join(", ")} a Punctual server?`,
+        `the response to ${path} has no ${fields[0]}; is ${this.servers.join(", ")} a Punctual server?`,
       );
     }
     return value;
@@ -140,6 +142,16 @@ function requiredField(method: string, path: string): string | undefined {
   if (path.endsWith(":batch")) return "items";
   if (path.endsWith("/leases:claim")) return "leases";
   return /^\/v1\/leases:(log|renew|report|complete|fail|release)$/.test(path) ? "results" : undefined;
+}
+
+const ROUTES = Object.entries(RESPONSE_FIELDS).map(([route, names]) => ({
+  pattern: new RegExp(`^${route.replaceAll("*", "[^/]+")}$`),
+  names: names.split(" "),
+}));
+
+/** Fields of which Punctual's response has at least one. Empty for a route that this library does not know. */
+function knownFields(route: string): string[] {
+  return ROUTES.flatMap(({ pattern, names }) => (pattern.test(route) ? names : []));
 }
 
 /** Iterates over all items of a list: `for await (const e of pages((q) => client.listExecutions("default", q)))`. */

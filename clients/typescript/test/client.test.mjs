@@ -36,6 +36,8 @@ for (const [transport, options] of Object.entries({ sockets: {}, fetch: { fetch 
       await assert.rejects(submit(client), expected);
       await assert.rejects(submit(client, 0, { reason: "not batched" }), expected);
       await assert.rejects(client.submitExecutions("default", { items: [] }), expected);
+      await assert.rejects(client.cancelExecution("default", "a"), expected);
+      await assert.rejects(client.listQueues(), expected);
       await Promise.all(range(3).map((n) => assert.rejects(submit(client, n), expected)));
     });
   }

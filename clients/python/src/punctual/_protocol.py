@@ -10,13 +10,15 @@ import random
 import re
 import secrets
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
+from fnmatch import fnmatchcase
 from time import monotonic
 from typing import Any, Optional, Union, cast
 from urllib.parse import urlencode
 
 from . import _leader, _settings
 from ._http import Response
+from ._response_fields import RESPONSE_FIELDS
 from .calls import Problem
 from .errors import Refused, Unavailable
 
@@ -196,7 +198,7 @@ class Request:
             field = "batch_id"
         if field:
             return isinstance(value, dict) and field in value
-        return status == 204 or isinstance(value, (dict, list))
+        return status == 204 or (isinstance(value, (dict, list)) and _has_known_field(f"{self._method} {self._path}", value))
 
 
 class Settings:
@@ -249,6 +251,13 @@ class Settings:
         request.until = monotonic() + request.wait + (once_within or self.timeout)
         request.is_retried = once_within is None
         return request
+
+
+def _has_known_field(route: str, value: Container[object]) -> bool:
+    """Whether a response can be Punctual's. Any can for a route that this library does not know."""
+    depth = route.count("/")
+    known = [names for pattern, names in RESPONSE_FIELDS.items() if pattern.count("/") == depth and fnmatchcase(route, pattern)]
+    return not known or any(name in value for names in known for name in names.split())
 
 
 def _text(value: Any) -> str:

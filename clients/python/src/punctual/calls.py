@@ -3656,7 +3656,9 @@ class SubmitBatchResult(TypedDict):
     """Response body of `executions:batch`."""
 
     items: list[SubmitResult]
-    """One result for each submission, in request order."""
+    """One result for each submission, in request order. With `Prefer: compact`, a result can cover several: see
+    `next_ids`.
+    """
     warnings: NotRequired[list[Warning]]
     """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
     write, and only if there are any.
@@ -3722,15 +3724,18 @@ class SubmitResult(TypedDict):
     """The result of one submission in a batch."""
 
     etag: NotRequired[str | None]
-    """The execution's `ETag`. Present together with `execution` or `like_previous`."""
+    """The execution's `ETag`. Present together with `execution`."""
     execution: NotRequired[Execution | None]
     """The response body that the item would have received alone. Present only with `Prefer: return=representation`."""
     execution_id: str | None
     """Id of the new or existing execution; `null` if the item was rejected."""
-    like_previous: NotRequired[bool | None]
-    """Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
-    equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+    next_ids: NotRequired[list[str] | None]
+    """Only with `Prefer: return=representation; compact`: the ids of the next submissions, which have no result of
+    their own. Each was created, and its execution differs from this `execution` only in `execution_id` and
+    `revision`.
     """
+    next_revisions: NotRequired[list[str] | None]
+    """The revision of each execution in `next_ids`."""
     outcome: str | None
     """`created`, `existing` or `replaced`; `null` if the item was rejected."""
     replayed: NotRequired[bool | None]
