@@ -219,6 +219,56 @@ fn manifests() -> Vec<(String, String)> {
     found
 }
 
+/// Looking for doc tests costs as much as checking the crate, so it is turned off in crates that have none.
+#[test]
+fn no_example_or_test_is_in_a_target_whose_tests_are_turned_off() {
+    let manifests = manifests();
+    let runs_examples = |path: &str| {
+        let is_home = |name: &str| path.starts_with(&format!("src/{name}/"));
+        manifests
+            .iter()
+            .any(|(name, text)| is_home(name) && !text.contains("doctest = false"))
+    };
+    for (path, text) in sources() {
+        let comments = text
+            .lines()
+            .map(str::trim)
+            .filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+        let fences = comments.filter_map(|line| line.trim().strip_prefix("```"));
+        let has_example = fences
+            .step_by(2)
+            .any(|language| matches!(language, "" | "rust" | "no_run"));
+        assert!(
+            !has_example || runs_examples(&path),
+            "{path}: remove `doctest = false` from its crate"
+        );
+        let is_program =
+            path.contains("src/bin/") || path.ends_with("src/main.rs") || path == "src/lib.rs";
+        assert!(
+            !is_program || !text.contains("#[test]"),
+            "{path}: move its tests to a library"
+        );
+    }
+}
+
+/// Checking a file must not need the server, and the scheduler's core must not need the control plane.
+#[test]
+fn validation_does_not_depend_on_the_server() {
+    for (name, manifest) in manifests() {
+        let forbidden: &[&str] = match name.as_str() {
+            "validate" | "manifest" | "import" => &["api", "handlers", "http", "leader", "raft"],
+            "api" | "http" => &["control", "manifest"],
+            _ => &[],
+        };
+        for layer in forbidden {
+            assert!(
+                !manifest.contains(&format!("punctual-{layer}.")),
+                "{name} depends on {layer}"
+            );
+        }
+    }
+}
+
 /// It decides from its arguments alone, though the crate around it has a store.
 #[test]
 fn desired_state_is_judged_with_nothing_but_the_model() {

@@ -91,7 +91,6 @@ pub(super) async fn serve(
     });
     let reserve = config.disk_reserve.unwrap_or(0);
     let _upkeep = start_upkeep((data, reserve), &replica, &raft, &rt);
-    let certificates = tls.all();
     let api = Api::new(Parts {
         leader,
         consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
@@ -99,9 +98,7 @@ pub(super) async fn serve(
         forward: Arc::clone(&raft.node) as Arc<dyn Forward>,
         runtime: Arc::clone(&rt),
         free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
-        certificate_expiry: Box::new(move || {
-            certificates.iter().filter_map(|tls| tls.ends_at()).min()
-        }),
+        certificate_expiry: tls.expiry(),
         routes: punctual_handlers::all(),
         config: api_config(&config, reserve),
     });

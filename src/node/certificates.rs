@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use punctual_base::rt::{AbortOnDrop, Runtime};
+use punctual_base::time::Timestamp;
 use punctual_config::{Problem, ServeConfig, TlsConfig};
 use punctual_http::tls::{CertificateFiles, Tls};
 
@@ -26,6 +27,12 @@ impl Certificates {
 
     pub(super) fn all(&self) -> Vec<Arc<Tls>> {
         self.clients.iter().chain(&self.peers).cloned().collect()
+    }
+
+    /// Tells when the first certificate expires, also after certificates were reloaded.
+    pub(super) fn expiry(&self) -> Box<dyn Fn() -> Option<Timestamp> + Send + Sync> {
+        let all = self.all();
+        Box::new(move || all.iter().filter_map(|tls| tls.ends_at()).min())
     }
 
     /// Takes new files for as long as the answer is kept.

@@ -58,24 +58,7 @@ pub(super) fn route() -> Route {
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: wire::KeyedBatch = call.body()?;
     let count = body.items.len();
-    let mut issues = Issues::default();
-    issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
-    if let Some(keys) = &body.idempotency_keys {
-        let place = At::Root.key("idempotency_keys");
-        issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
-    }
-    if let Some(traceparents) = &body.traceparents {
-        let (root, entries) = (At::Root, traceparents.len());
-        let place = root.key("traceparents");
-        issues.length(&place, entries, &limits::BATCH_ITEMS);
-        if entries != count {
-            let detail = format!(
-                "has {entries} entries for {count} items; send one trace context or null for each"
-            );
-            issues.add(&place, "invalid", detail);
-        }
-    }
-    issues.finish()?;
+    check_lengths(&body)?;
     let purpose = api.purpose(&call, None)?;
     let tenant = call.tenant()?;
     let purposes = match &body.idempotency_keys {
@@ -132,6 +115,28 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Some(index) => reply.at_index(index),
         None => reply,
     })
+}
+
+fn check_lengths(body: &wire::KeyedBatch) -> Result<(), Error> {
+    let count = body.items.len();
+    let mut issues = Issues::default();
+    issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
+    if let Some(keys) = &body.idempotency_keys {
+        let place = At::Root.key("idempotency_keys");
+        issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
+    }
+    if let Some(traceparents) = &body.traceparents {
+        let (root, entries) = (At::Root, traceparents.len());
+        let place = root.key("traceparents");
+        issues.length(&place, entries, &limits::BATCH_ITEMS);
+        if entries != count {
+            let detail = format!(
+                "has {entries} entries for {count} items; send one trace context or null for each"
+            );
+            issues.add(&place, "invalid", detail);
+        }
+    }
+    issues.finish()
 }
 
 /// Fails the whole request if its batch rejected every item, so that a caller who checks only the status notices.
