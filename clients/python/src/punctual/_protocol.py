@@ -256,8 +256,8 @@ class Settings:
 def _has_known_field(route: str, value: Container[object]) -> bool:
     """Whether a response can be Punctual's. Any can for a route that this library does not know."""
     depth = route.count("/")
-    known = [names for pattern, names in RESPONSE_FIELDS.items() if pattern.count("/") == depth and fnmatchcase(route, pattern)]
-    return not known or any(name in value for names in known for name in names.split())
+    patterns = [pattern for pattern in RESPONSE_FIELDS if pattern.count("/") == depth and fnmatchcase(route, pattern)]
+    return not patterns or any(name in value for pattern in patterns for name in RESPONSE_FIELDS[pattern].split())
 
 
 def _text(value: Any) -> str:
