@@ -111,7 +111,8 @@ def response_fields(document: dict[str, Any], calls: list[Operation]) -> list[tu
         for body in filter(None, call.bodies):
             schema = document["components"]["schemas"][type_of(body, "python")] if "$ref" in body else body
             # Several, because an older server may lack one of them.
-            names |= dict.fromkeys([name for name in schema.get("required", []) if name not in COMMON_FIELDS][:3])
+            required = [name for name in schema.get("required", []) if name not in COMMON_FIELDS][:3]
+            names |= dict.fromkeys(required or [name for name in schema.get("properties", {}) if name not in COMMON_FIELDS])
         route = re.sub(r"{\w+}", "*", call.path)
         rows += [(f"{call.method} {route}", " ".join(names))] if names else []
     return rows

@@ -150,7 +150,7 @@ pub fn plot(points: &[Value], file: &Path) -> Result<(), Box<dyn Error>> {
     let size = |i: &usize| points.get(*i).map(|point| point["size"].to_string());
     chart
         .configure_mesh()
-        .max_light_lines(0)
+        .light_line_style(TRANSPARENT)
         .x_desc("stored schedules, and as many finished executions")
         .x_label_formatter(&|i| size(i).unwrap_or_default())
         .draw()?;
