@@ -55,6 +55,11 @@ def test_another_services_json_raises_on_every_kind_of_route(mock):
             call()
 
 
+def test_settings_that_are_all_unset_are_not_taken_for_another_service(client, queue):
+    client.call("PUT", f"/v1/queues/{queue}", {})
+    assert client.call("GET", f"/v1/queues/{queue}/notify") == {}
+
+
 def test_health_checks_and_claims_from_one_queue_work(client, queue):
     client.call("GET", "/readyz")
     assert client.claim_from_queue(queue, {"worker_id": "w", "wait_ms": 0})["leases"] == []

@@ -118,7 +118,7 @@ export class Client extends Calls {
     const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
     const field = requiredField(method, path);
     const fields = field ? [field] : isObject(value) ? knownFields(`${method} ${path}`) : [];
-    if (fields.length > 0 && !(isObject(value) && fields.some((name) => name in value))) {
+    if (fields.length > 0 && !(isObject(value) && fields.some((name) => hasField(value, name)))) {
       throw notPunctual(
         200,
         `the response to ${path} has no ${fields[0]}; is ${this.servers.join(", ")} a Punctual server?`,
@@ -148,6 +148,10 @@ const ROUTES = Object.entries(RESPONSE_FIELDS).map(([route, names]) => ({
   pattern: new RegExp(`^${route.replaceAll("*", "[^/]+")}$`),
   names: names.split(" "),
 }));
+
+function hasField(value: object, name: string): boolean {
+  return name === "{}" ? Object.keys(value).length === 0 : name in value;
+}
 
 /** Fields of which Punctual's response has at least one. Empty for a route that this library does not know. */
 function knownFields(route: string): string[] {

@@ -10,7 +10,7 @@ import random
 import re
 import secrets
 import ssl
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from fnmatch import fnmatchcase
 from time import monotonic
 from typing import Any, Optional, Union, cast
@@ -253,11 +253,12 @@ class Settings:
         return request
 
 
-def _has_known_field(route: str, value: Container[object]) -> bool:
+def _has_known_field(route: str, value: Collection[object]) -> bool:
     """Whether a response can be Punctual's. Any can for a route that this library does not know."""
     depth = route.count("/")
     patterns = [pattern for pattern in RESPONSE_FIELDS if pattern.count("/") == depth and fnmatchcase(route, pattern)]
-    return not patterns or any(name in value for pattern in patterns for name in RESPONSE_FIELDS[pattern].split())
+    members = value or ["{}"]
+    return not patterns or any(name in members for pattern in patterns for name in RESPONSE_FIELDS[pattern].split())
 
 
 def _text(value: Any) -> str:
