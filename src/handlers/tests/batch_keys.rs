@@ -128,6 +128,17 @@ async fn a_compact_response_expands_to_the_full_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_batch_for_an_unknown_tenant_fails_as_a_whole() {
+    let api = Node::leading();
+    let path = "/v1/tenants/nobody/executions:batch";
+    for item in [item(1), json!({"kind": ""})] {
+        let body = json!({"items": [item], "idempotency_keys": ["A"]}).to_string();
+        let response = api.ask("POST", path, &body).await.must(404);
+        assert_eq!(response.code(), "tenant_not_found");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_item_has_its_own_trace_context() {
     let api = Node::leading();
     let trace = |digit: &str| format!("00-{}-{}-01", digit.repeat(32), digit.repeat(16));
