@@ -91,11 +91,15 @@ impl NodeProcess {
         Some(status)
     }
 
-    /// Waits until the process exits.
+    /// Waits until the process exits. Meanwhile it counts as stopped, so that `try_wait` does not report an expected exit.
     pub(crate) async fn wait(&self, deadline: Duration) -> Result<ExitStatus, String> {
-        self.pid().ok_or("the node is not running")?;
-        let exited = || std::future::ready(self.try_wait());
-        Ok(wait::until("the node's exit", deadline, exited).await?.0)
+        let mut child = self.child().take().ok_or("the node is not running")?;
+        let exited = || std::future::ready(child.try_wait().ok().flatten());
+        let waited = wait::until("the node's exit", deadline, exited).await;
+        if waited.is_err() {
+            *self.child() = Some(child);
+        }
+        Ok(waited?.0)
     }
 
     pub(crate) fn log(&self) -> String {
@@ -113,5 +117,29 @@ impl NodeProcess {
 impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_exit_that_is_waited_for_is_not_also_reported_as_unexpected() {
+        let dir = tempfile::tempdir().unwrap();
+        let process = NodeProcess::new(dir.path().join("config"), dir.path().join("log"));
+        let mut command = Command::new("sh");
+        command.args(["-c", "sleep 0.05; exit 3"]);
+        process.start(command, &[]).unwrap();
+        let reaper = async {
+            while process.try_wait().is_none() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            status = process.wait(wait::WIDE) => assert_eq!(status.unwrap().code(), Some(3)),
+            () = reaper => panic!("the exit was taken from the caller that waits for it"),
+        }
     }
 }
