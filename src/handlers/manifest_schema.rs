@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::{self as handlers, openapi};
+use crate::openapi;
 use punctual_api::routes::Routes;
 use punctual_manifest::SET_BY_SERVER;
 use punctual_model::control::ResourceKind;
@@ -12,7 +12,7 @@ const COMPONENTS: &str = "#/components/schemas/";
 /// Of a file's document: one manifest, or a list of them.
 #[must_use]
 pub fn json_schema() -> Value {
-    let document = openapi::document(&Routes::new(handlers::all()), "");
+    let document = openapi::document(&Routes::new(crate::all()), "");
     let document: Value =
         serde_json::from_str(&document.replace(COMPONENTS, "#/definitions/")).unwrap_or_default();
     let mut all = document["components"]["schemas"]

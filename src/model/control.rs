@@ -1,6 +1,6 @@
 //! Desired state: managed resources, the plans that change them, and the policies that judge plans.
 //!
-//! Callers: `state::desired`, `state::control`, `api::control`. None of it is held in memory. Invariants:
+//! Callers: `state::desired`, `state::control`, `control`. None of it is held in memory. Invariants:
 //! 1. An object is managed exactly when it has a [`ResourceSpec`]; the object's own rows know nothing of that.
 //! 2. Definitions are canonical JSON, whatever their kind, and hashes are SHA-256 in hexadecimal digits.
 

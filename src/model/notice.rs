@@ -1,6 +1,6 @@
 //! Notices: what is told, of whom, and how.
 //!
-//! Callers: `model::schedule`, `state::notices`, `api::convert`. A notice is an execution like any other; here is what a person
+//! Callers: `model::schedule`, `state::notices`, `validate::convert`. A notice is an execution like any other; here is what a person
 //! asked for, and what a schedule remembers of what it told.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! Schedules that run elsewhere: their providers, what is known of them, and the operations that change them.
 //!
-//! Callers: `desired::steps`, `state::control`, `api::control`. None of it is held in memory. Instants are log time unless they
+//! Callers: `desired::steps`, `state::control`, `control`. None of it is held in memory. Instants are log time unless they
 //! say otherwise. Fields that `wire` shows under the same name are explained there.
 
 use std::collections::BTreeMap;

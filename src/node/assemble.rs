@@ -33,7 +33,6 @@ use punctual_base::width;
 use punctual_client::worker::Shutdown;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
-use punctual_http as server;
 use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::{Leader, LeaderParts};
@@ -63,7 +62,7 @@ pub(super) async fn serve(
 ) -> Result<(), NodeError> {
     let issuers = issuers(&config)?;
     let signals = Signals::listen()?;
-    let listener = listening(config.listen, server::listen(config.listen))?;
+    let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let (replica, unreadable) = open_state(&config, data, open_files)?;
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
@@ -112,7 +111,7 @@ pub(super) async fn serve(
     let told = calls.as_ref().map(HttpCalls::shutdown);
     let parts = (Arc::clone(&raft.node), Arc::clone(&api), Arc::clone(&rt));
     let stop = wind_down(signals, told, parts);
-    server::serve(api, (listener, tls.clients), server_config(&config), stop).await;
+    punctual_http::serve(api, (listener, tls.clients), server_config(&config), stop).await;
     if let Some(calls) = calls {
         calls.ended().await;
     }

@@ -2,7 +2,7 @@
 //!
 //! Purpose: what the control plane decides, as functions of their arguments: [`plan`] finds the changes, [`freeze`] gives them their
 //! hash, [`rules`] evaluates policies, [`gate`] says whether a plan may go on, [`steps`] and [`drift`] what happens at providers.
-//! Callers: `api::control`, `state::control`.
+//! Callers: `control`, `state::control`.
 //! Invariants: no clock, no zone data, no storage. Definitions are JSON here, so a new kind or provider needs no new planner.
 
 pub mod document;

@@ -1,7 +1,7 @@
 //! Collects what is wrong with the fields of a request.
 //!
 //! Purpose: a converter goes on after the first wrong field, so that the caller is told all of them at once.
-//! Callers: `api::convert`, handlers. Invariant: a converter's result is used only when [`Issues::finish`] is `Ok`.
+//! Callers: `validate::convert`, handlers. Invariant: a converter's result is used only when [`Issues::finish`] is `Ok`.
 
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;

@@ -1,7 +1,7 @@
 //! Bounds and defaults of the fields of requests, as the server applies them.
 //!
 //! Purpose: the types of `wire` name neither, so no number stands twice. Bounds come from `wire::limits`, defaults from
-//! `api::defaults`. Callers: `openapi::schemas`, before it settles the schemas.
+//! `validate::defaults`. Callers: `openapi::schemas`, before it settles the schemas.
 
 use serde_json::{Map, Value};
 

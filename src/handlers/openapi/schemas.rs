@@ -1,7 +1,7 @@
 //! What the schemas say beyond the types of `wire`, in shapes that generators of clients can read.
 //!
 //! Purpose: those types are lenient, so that a client reads the answers of other versions. Derived from them alone, every
-//! field would be optional and have a default that nobody chose. Callers: `api::openapi`, once it has all schemas.
+//! field would be optional and have a default that nobody chose. Callers: `openapi`, once it has all schemas.
 //! Invariants, for every schema:
 //! 1. A choice has at least two members.
 //! 2. A default is a plain value of a field that a request may leave out; an object or a list is told in words.
@@ -296,12 +296,11 @@ fn without_nulls(value: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate as handlers;
     use punctual_api::routes::Routes;
 
     #[test]
     fn what_answers_may_lack_exists() {
-        let text = crate::openapi::document(&Routes::new(handlers::all()), "1");
+        let text = crate::openapi::document(&Routes::new(crate::all()), "1");
         let document: Value = serde_json::from_str(&text).unwrap();
         for (name, fields) in MAY_LACK {
             let schema = &document["components"]["schemas"][*name];

@@ -1,7 +1,7 @@
 //! Free JSON on its way into the store: payloads, results, progress, details of errors.
 //!
 //! Purpose: their text is kept as it was sent, and read by others in one answer with the work of their neighbours. So what
-//! common JSON readers refuse must not get in: one value would spoil the whole answer. Callers: `api::convert`, actions.
+//! common JSON readers refuse must not get in: one value would spoil the whole answer. Callers: `validate::convert`, actions.
 //! Invariant: what passes here is read by a reader with 128 levels, numbers of 64 bits and well-formed Unicode. What was stored
 //! before there was this check is still answered.
 
