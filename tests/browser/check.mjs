@@ -76,23 +76,23 @@ async function looksRight(name, options, { rules, token, paths = pages } = {}) {
 }
 
 // What people come for, counted from the page that a link in an alert leads to.
-async function isDoneIn(most, what, start, how, act) {
-  const page = await visitor({ javaScriptEnabled: how !== 'without scripts' });
+async function isDoneIn(most, what, start, { way, page }, act) {
   let clicks = 0;
   const click = async (role, name, place = 0) => {
     clicks += 1;
     const target = page.locator('main').getByRole(role, { name, exact: true }).nth(place);
-    await Promise.all([page.waitForEvent('load'), how === 'by keyboard' ? tabTo(page, target) : target.click()]);
+    await Promise.all([page.waitForEvent('load'), way === 'by keyboard' ? tabTo(page, target) : target.click()]);
   };
   await page.goto(base + start);
   await act(page, click);
   assert(clicks <= most, `${what}: ${clicks} clicks, not ${most}`);
-  console.log(`${what}: ${clicks} clicks, ${how}`);
-  await page.context().close();
+  console.log(`${what}: ${clicks} clicks, ${way}`);
 }
 
 async function tabTo(page, target) {
-  for (let presses = 0; !await target.evaluate(it => it === document.activeElement); presses++) {
+  // A locator would search the page again after every key.
+  const element = await target.elementHandle();
+  for (let presses = 0; !await element.evaluate(it => it === document.activeElement); presses++) {
     assert(presses < 300, 'the keyboard does not get there');
     await page.keyboard.press('Tab');
   }
@@ -102,7 +102,8 @@ async function tabTo(page, target) {
 const says = (page, text) => page.locator('main').filter({ hasText: text }).waitFor();
 const press = (page, name) => Promise.all([page.waitForEvent('load'), page.getByRole('button', { name, exact: true }).click()]);
 
-for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
+for (const way of ['by mouse', 'without scripts', 'by keyboard']) {
+  const how = { way, page: await visitor({ javaScriptEnabled: way !== 'without scripts' }) };
   await isDoneIn(1, 'who paused a queue', '/queues', how, async (page, click) => {
     await click('link', 'billing');
     await says(page, /Paused by .*admin.*the books are audited/);
@@ -156,6 +157,7 @@ for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
     await click('button', 'Save');
     await says(page, 'The earlier version was restored');
   });
+  await how.page.context().close();
 }
 
 // Ten tabs at once are all answered, and a tab that stays open shows what is new.
