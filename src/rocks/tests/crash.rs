@@ -56,8 +56,9 @@ fn nth_write(n: u64) -> WriteBatch {
 #[ignore = "is killed by its parent test"]
 fn child_writes_without_end() {
     let Some(place) = place() else { return };
-    // Small memtables: about every 1,500 writes RocksDB flushes of its own accord.
-    let store = RocksStore::open(&place, &RocksMemory::new(1 << 20, 6 << 20)).unwrap();
+    // Small memtables: about every 1,500 writes RocksDB flushes of its own accord. Empty ones take
+    // 3.5 MiB, so with much less room every write during a flush would start the next one.
+    let store = RocksStore::open(&place, &RocksMemory::new(1 << 20, 12 << 20)).unwrap();
     let from = number_in(&store, Family::Meta);
     println!();
     for n in from + 1.. {
