@@ -43,10 +43,37 @@ const pages = {
   channels: '/t/billing/channels', search: '/find?contains=report', busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };
 
-// Every page: no complaint of the browser or of axe, nothing wider than the screen, small.
 // `rules` names the rules of axe that can give another result than in a view that is checked with all of them.
-async function looksRight(name, options, { rules, token, paths = pages } = {}) {
-  const page = await visitor(options, token);
+const desktop = { width: 1280, height: 800 };
+const views = {
+  light: { viewport: desktop },
+  dark: { viewport: desktop, colorScheme: 'dark', rules: ['color-contrast', 'link-in-text-block'] },
+  phone: { viewport: { width: 360, height: 740 } },
+  zoomed: { viewport: { width: 640, height: 400 }, rules: ['scrollable-region-focusable'] },
+};
+
+// Checks the open page in one view, and returns what axe found.
+async function violationsIn(page, title, name, { viewport, colorScheme = 'light', rules }) {
+  await page.setViewportSize(viewport);
+  await page.emulateMedia({ colorScheme });
+  // In grey, states are told apart by mark and word.
+  for (const state of await page.locator('.state').allInnerTexts()) assert.match(state, /^\S\s+\w+/, title);
+  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
+  if (name === 'phone') {
+    const scrolling = await page.locator('.wide:not(.matrix)').evaluateAll(lists => lists.filter(it => it.scrollWidth > it.clientWidth).length);
+    assert.equal(scrolling, 0, `${title} has a list that scrolls sideways on a phone`);
+  }
+  const violations = await page.evaluate(async runOnly => {
+    const options = { runOnly, resultTypes: ['violations'] };
+    return (await globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }, options)).violations;
+  }, rules);
+  if (pictures) await page.screenshot({ path: `${pictures}/${title}.${name}.png` });
+  return violations.map(v => `${name} ${title}: ${v.id}: ${v.nodes.map(n => n.html + ' ' + n.failureSummary).join('\n')}`);
+}
+
+// Every page in every view: no complaint of the browser or of axe, nothing wider than the screen, small.
+async function looksRight(paths, views, token) {
+  const page = await visitor({}, token);
   const complaints = [];
   page.on('pageerror', error => complaints.push(String(error)));
   page.on('console', line => line.type() === 'error' && !line.text().includes('404') && complaints.push(line.text()));
@@ -54,22 +81,14 @@ async function looksRight(name, options, { rules, token, paths = pages } = {}) {
     const answer = await page.goto(base + path);
     const size = (await answer.body()).length;
     if (title === 'api') await page.locator('.curl').waitFor();
-    // In grey, states are told apart by mark and word.
-    for (const state of await page.locator('.state').allInnerTexts()) assert.match(state, /^\S\s+\w+/, title);
     // The forecast has a link for each of 1,440 minutes, and does not refresh itself.
     assert(size < (title === 'forecast' ? 140_000 : 40_000), `${title}: ${size} bytes`);
-    assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
-    const scrolling = await page.locator('.wide:not(.matrix)').evaluateAll(lists => lists.filter(it => it.scrollWidth > it.clientWidth).length);
-    assert(name !== 'phone' || scrolling === 0, `${title} has a list that scrolls sideways on a phone`);
     // The policy of the pages lets no script in but theirs; the debugger's own way is not held to it.
     await page.evaluate(axe);
-    const { violations } = await page.evaluate(runOnly => globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }, { runOnly, resultTypes: ['violations'] }), rules);
-    const told = violations.map(v => `${v.id}: ${v.nodes.map(n => n.html + ' ' + n.failureSummary).join('\n')}`);
-    complaints.push(...told.map(text => `${title}: ${text}`));
-    if (pictures) await page.screenshot({ path: `${pictures}/${title}.${name}.png` });
+    for (const [name, view] of Object.entries(views)) complaints.push(...await violationsIn(page, title, name, view));
   }
   if (complaints.length) {
-    console.error(name, complaints);
+    console.error(complaints);
     process.exitCode = 1;
   }
   await page.context().close();
@@ -237,13 +256,12 @@ const batchPages = await chainsAndBatches({ base, headers, punctual, visitor, sa
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;
 
-await looksRight('light', { viewport: { width: 1280, height: 800 } });
-await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' }, { rules: ['color-contrast', 'link-in-text-block'], paths: { ...pages, chain: batchPages.chain } });
-await looksRight('phone', { viewport: { width: 360, height: 740 } }, { paths: { ...pages, ...batchPages } });
-await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 }, { rules: ['scrollable-region-focusable'] });
-await looksRight('team', { viewport: { width: 1280, height: 800 } }, { token, paths: {
+await looksRight(pages, views);
+await looksRight(batchPages, { dark: views.dark, phone: views.phone });
+await looksRight({
   overview: '/', schedules: '/schedules', schedule: '/t/billing/schedules/invoice-customer-42', executions: '/executions', running: incident.path,
-  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...batchPages } });
+  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...batchPages,
+}, { team: views.light }, token);
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 
 // The leader dies, and then its successor: the page that is open on the third node says so, and recovers by itself.
