@@ -8,25 +8,20 @@ count of unfinished jobs. The systems take turns in each round, and the table sh
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
 import os
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, NamedTuple
 
 import redis
-
-SAMPLE_SECONDS = 0.02
-PATIENCE_SECONDS = 60.0
+from processes import PATIENCE_SECONDS, SAMPLE_SECONDS, free_ports, redis_command, started, wait_for_port
 
 
 class System(NamedTuple):
@@ -69,23 +64,6 @@ ROWS = [
 ]
 
 
-@contextlib.contextmanager
-def started(command: list[str], environment: dict[str, str], directory: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Runs a program in its own process group, and shows its output if the measurement fails."""
-    with tempfile.TemporaryFile() as log:
-        process = subprocess.Popen(command, env=environment, cwd=directory, stdout=log, stderr=log, start_new_session=True)
-        try:
-            yield process
-        except Exception:
-            log.seek(0)
-            sys.stderr.write(f"output of {' '.join(command)}:\n{log.read()[-4_000:].decode(errors='replace')}\n")
-            raise
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-
-
 def backlog_reader(system: System, port: int) -> Callable[[], int]:
     connection = redis.Redis("127.0.0.1", port)
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -104,15 +82,6 @@ def backlog_reader(system: System, port: int) -> Callable[[], int]:
     return from_redis if system.backlog else from_punctual
 
 
-def wait_for_port(port: int, server: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while server.poll() is None and time.monotonic() < deadline:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-            return
-        time.sleep(SAMPLE_SECONDS)
-    raise RuntimeError("the server did not start")
-
-
 def run_rate(backlog: Callable[[], int], total: int, worker: subprocess.Popen[bytes], seconds: float) -> float:
     """Jobs finished in a second, from the last sample in which none had finished. That leaves out the worker's startup."""
     start = launched = time.monotonic()
@@ -127,12 +96,10 @@ def run_rate(backlog: Callable[[], int], total: int, worker: subprocess.Popen[by
 
 
 def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    [port] = free_ports(1)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PUNCTUAL_")}
     if system.backlog:
-        settings = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always --save"
-        command = [str(installed / "redis-server"), *settings.split(), ""]
+        command = redis_command(installed, port)
     else:
         command = [os.environ["PUNCTUAL_BIN"], "serve", "--dev", "--listen", f"127.0.0.1:{port}", "--data-dir", "data"]
     interpreter = installed / "celery/bin/python" if system.name == "celery" else sys.executable

@@ -1,0 +1,69 @@
+"""Starts servers and drivers for the comparisons, and reads their CPU time."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+SAMPLE_SECONDS = 0.02
+PATIENCE_SECONDS = 60.0
+
+
+@contextlib.contextmanager
+def started(
+    command: list[str], environment: dict[str, str], directory: str, user: str | None = None
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a program in its own process group, and shows its output if the measurement fails."""
+    with tempfile.TemporaryFile() as log:
+        process = subprocess.Popen(
+            command, env=environment, cwd=directory, stdout=log, stderr=log, start_new_session=True, user=user
+        )
+        try:
+            yield process
+        except Exception:
+            log.seek(0)
+            sys.stderr.write(f"output of {' '.join(command)}:\n{log.read()[-4_000:].decode(errors='replace')}\n")
+            raise
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as probes:
+        return [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+def redis_command(installed: Path, port: int) -> list[str]:
+    settings = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always --save"
+    return [str(installed / "redis-server"), *settings.split(), ""]
+
+
+def wait_for_port(port: int, server: subprocess.Popen[bytes]) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while server.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return
+        time.sleep(SAMPLE_SECONDS)
+    raise RuntimeError("the server did not start")
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    """CPU time of these processes and their children, ended ones too. PostgreSQL has a child for each connection."""
+    ticks = 0
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            # proc(5): after the name come the state and the parent; fields 14 to 17 are the own and the children's times.
+            fields = path.read_text().rpartition(")")[2].split()
+            if int(path.parent.name) in pids or int(fields[1]) in pids:
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
