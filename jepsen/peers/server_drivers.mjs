@@ -62,7 +62,7 @@ async function graphileWorker(runAt) {
   return lateness;
 }
 
-/** etcd's KV.Put over gRPC. A client library would be too slow to keep the server busy. */
+/** etcd's KV.Put over gRPC. Encoded here to keep the client lean, because it shares the cores with the servers. */
 async function etcdPut(session, key, value) {
   // Protobuf fields 1 and 2, each shorter than 128 bytes.
   const message = Buffer.from([0x0a, key.length, ...key, 0x12, value.length, ...value]);

@@ -43,8 +43,8 @@ const pages = {
   channels: '/t/billing/channels', search: '/find?contains=report', busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };
 
-// `rules` names the rules of axe that can give another result than in a view that is checked with all of them.
 const desktop = { width: 1280, height: 800 };
+// `rules` names the rules of axe that can give another result than in a view that is checked with all of them.
 const views = {
   light: { viewport: desktop },
   dark: { viewport: desktop, colorScheme: 'dark', rules: ['color-contrast', 'link-in-text-block'] },
