@@ -19,12 +19,12 @@ PATIENCE_SECONDS = 60.0
 
 @contextlib.contextmanager
 def started(
-    command: list[str], environment: dict[str, str], directory: str, user: str | None = None
+    command: list[str], environment: dict[str, str], directory: str, user: str | None = None, stdout: int | None = None
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a program in its own process group, and shows its output if the measurement fails."""
     with tempfile.TemporaryFile() as log:
         process = subprocess.Popen(
-            command, env=environment, cwd=directory, stdout=log, stderr=log, start_new_session=True, user=user
+            command, env=environment, cwd=directory, stdout=stdout or log, stderr=log, start_new_session=True, user=user
         )
         try:
             yield process

@@ -130,7 +130,12 @@ def measure_peer(workload: str, installed: Path) -> float:
 def measure_punctual(rows: list[Row], binary: str) -> dict[Row, float]:
     """Runs the workload that these rows share."""
     command = [os.environ["BENCH_BIN"], *rows[0].arguments.split()]
-    output = subprocess.check_output(command, env={**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": DISK}, text=True)
+    with tempfile.TemporaryDirectory(dir=DISK) as directory:
+        environment = {**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": directory}
+        with started(command, environment, ".", stdout=subprocess.PIPE) as bench:
+            output, _ = bench.communicate()
+            if bench.returncode != 0:
+                raise RuntimeError(f"bench {rows[0].arguments} failed")
     results: list[dict[str, Any]] = [json.loads(line) for line in output.splitlines()]
     figures = {}
     for row in rows:
