@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,6 +64,8 @@ struct Cluster {
     settings: RaftSettings,
     /// The network says of every leader at once that it has ended.
     lies: bool,
+    /// The log index of the last acknowledged write. A node's status may show that index a moment later.
+    acknowledged: AtomicU64,
 }
 
 /// Connections that work, and a network that says of every node at once that it has ended.
@@ -132,6 +134,7 @@ impl Cluster {
             running: BTreeMap::new(),
             settings,
             lies,
+            acknowledged: AtomicU64::new(0),
         };
         let mut sockets = Vec::new();
         for id in 1..=nodes {
@@ -288,17 +291,22 @@ impl Cluster {
             let leader = self.node(self.leader().await?)?;
             let proposal = leader.propose(leader.status().term, Bytes::from(vec![3; 200]));
             match proposal.await {
-                Ok(_) => left -= 1,
+                Ok(written) => {
+                    left -= 1;
+                    let index = written.position.index;
+                    self.acknowledged.store(index, Ordering::SeqCst);
+                }
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         }
         Err(Fault::invariant("writes do not get through"))
     }
 
-    /// Waits until every running node has applied what the leader has committed.
+    /// Waits until every running node has applied all acknowledged writes and all that the leader has committed.
     async fn settle(&self) -> Result<(), Fault> {
         let leader = self.leader().await?;
         let committed = self.node(leader)?.status().committed.unwrap_or(0);
+        let committed = committed.max(self.acknowledged.load(Ordering::SeqCst));
         for running in self.running.values() {
             let applied = running.node.applied(committed);
             let waited = tokio::time::timeout(Duration::from_secs(15), applied).await;

@@ -163,8 +163,7 @@ async fn single_node_commits_answers_and_reads() -> Result<(), Fault> {
     let index = subject.node.read_barrier().await;
     assert!(index.is_ok_and(|index| index >= 20));
     assert_eq!(subject.node.status().quorum_ack_age_ms, Some(0));
-    assert!(subject.node.status().recovered);
-    Ok(())
+    until("recovered", || subject.node.status().recovered).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,10 +188,10 @@ async fn log_is_purged_only_below_what_is_durable() -> Result<(), Fault> {
     write(&subject, 120).await?;
     until("a purge", || subject.node.status().purged.is_some()).await?;
     write(&subject, 60).await?;
+    until("a snapshot", || subject.node.status().snapshot > Some(60)).await?;
     tokio::time::sleep(Duration::from_millis(300)).await;
     let status = subject.node.status();
     assert!(status.purged <= Some(30), "purged {:?}", status.purged);
-    assert!(status.snapshot > Some(60));
     subject.machine.hold_durable(u64::MAX);
     let purged = || subject.node.status().purged;
     until("a purge beyond", || purged() > Some(60)).await
