@@ -2,6 +2,7 @@
 
 mod cluster;
 mod guards;
+mod loopback;
 mod machine;
 mod suite;
 

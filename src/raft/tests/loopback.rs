@@ -1,0 +1,318 @@
+//! A test cluster: nodes that talk over loopback TCP and keep their stores in memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use openraft_rt_tokio::TokioRuntime as OnTokio;
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+
+use super::machine::TestMachine;
+use crate::message::Request;
+use crate::net::{ListenParts, PeerSecrets, Presence, Refusals, Standing, TcpTransport, listen};
+use crate::{
+    Consensus, ForwardHandler, Lane, NodeAddress, NodeParts, PeerError, PeerTransport, RaftNode,
+    RaftSettings,
+};
+use punctual_base::fault::Fault;
+use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock, TokioRuntime};
+use punctual_state::machine::Machine;
+use punctual_store::MemStore;
+use punctual_store::log::LogStore;
+use punctual_store::log::births::Births;
+use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+use punctual_store::log::remembered::Remembered;
+
+/// An election time-out beyond the patience of any test.
+pub(super) const NEVER_MS: u64 = 60_000;
+
+/// Answers with the asking node and the request.
+struct EchoForwards;
+
+impl ForwardHandler for EchoForwards {
+    fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
+        let mut answer = from.to_string().into_bytes();
+        answer.extend_from_slice(&request);
+        Box::pin(std::future::ready(Bytes::from(answer)))
+    }
+}
+
+pub(super) struct Running {
+    pub(super) node: RaftNode<OnTokio>,
+    pub(super) machine: Arc<TestMachine>,
+    /// Why it stopped by itself.
+    stops: Arc<Mutex<Vec<Fault>>>,
+    _listener: AbortOnDrop,
+}
+
+/// What survives a node's death.
+pub(super) struct Machines {
+    pub(super) disk: MemDisk,
+    store: Arc<MemStore>,
+}
+
+pub(super) struct Cluster {
+    pub(super) rt: Arc<dyn Runtime>,
+    pub(super) members: BTreeMap<u64, NodeAddress>,
+    pub(super) machines: BTreeMap<u64, Machines>,
+    pub(super) running: BTreeMap<u64, Running>,
+    settings: RaftSettings,
+    /// The network says of every leader at once that it has ended.
+    lies: bool,
+    /// The log index of the last acknowledged write. A node's status may show that index a moment later.
+    acknowledged: AtomicU64,
+}
+
+/// Connections that work, and a network that says of every node at once that it has ended.
+struct Liar(TcpTransport);
+
+impl PeerTransport for Liar {
+    fn call(
+        &self,
+        to: u64,
+        address: &NodeAddress,
+        lane: Lane,
+        request: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        self.0.call(to, address, lane, request, deadline)
+    }
+
+    fn ended(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
+/// Connections that lose every second answer to a piece of a snapshot.
+struct Lossy(TcpTransport, AtomicBool);
+
+impl PeerTransport for Lossy {
+    fn call(
+        &self,
+        to: u64,
+        address: &NodeAddress,
+        lane: Lane,
+        request: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let is_piece = matches!(Request::decode(&request), Ok(Request::SnapshotChunk { .. }));
+        let call = self.0.call(to, address, lane, request, deadline);
+        match is_piece && self.1.fetch_not(Ordering::SeqCst) {
+            true => Box::pin(async { call.await.and(Err(PeerError::Lost("lost".into()))) }),
+            false => call,
+        }
+    }
+
+    fn ended(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
+        self.0.ended(to, address)
+    }
+}
+
+pub(super) fn io(error: std::io::Error) -> Fault {
+    Fault::storage("test socket", error)
+}
+
+impl Cluster {
+    pub(super) async fn new(nodes: u64, settings: RaftSettings) -> Result<Self, Fault> {
+        Self::on(false, nodes, settings).await
+    }
+
+    pub(super) async fn on(lies: bool, nodes: u64, settings: RaftSettings) -> Result<Self, Fault> {
+        let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(
+            tokio::runtime::Handle::current(),
+            Arc::new(SystemClock),
+        ));
+        let mut cluster = Self {
+            rt,
+            members: BTreeMap::new(),
+            machines: BTreeMap::new(),
+            running: BTreeMap::new(),
+            settings,
+            lies,
+            acknowledged: AtomicU64::new(0),
+        };
+        let mut sockets = Vec::new();
+        for id in 1..=nodes {
+            let socket = TcpListener::bind(super::own_address()).await.map_err(io)?;
+            let peer = socket.local_addr().map_err(io)?.to_string();
+            let api = format!("http://node-{id}");
+            cluster.members.insert(id, NodeAddress { peer, api });
+            sockets.push((id, socket));
+        }
+        for (id, socket) in sockets {
+            cluster.start(id, socket).await?;
+        }
+        // Founders that stand at once may unseat each other, and then only a time-out brings a leader.
+        let has_time_outs = cluster.settings.election_min_ms < NEVER_MS;
+        for id in 1..=if has_time_outs { nodes } else { 1 } {
+            let members = cluster.members.clone();
+            cluster.node(id)?.found(members).await?;
+        }
+        Ok(cluster)
+    }
+
+    pub(super) async fn start(&mut self, id: u64, socket: TcpListener) -> Result<(), Fault> {
+        let machines = self.machines.entry(id).or_insert_with(|| Machines {
+            disk: MemDisk::new(),
+            store: Arc::new(MemStore::new()),
+        });
+        let machine = TestMachine::open(Arc::clone(&machines.store));
+        let log = MemLog::open(&machines.disk, Arc::new(InstantSync));
+        let (standing, founders) = (Arc::clone(&machine), self.members.keys().copied().collect());
+        let presence = Presence {
+            tls: None,
+            id,
+            cluster: "loopback".into(),
+            births: Arc::new(Births::in_memory(id)),
+            secrets: PeerSecrets::default(),
+            standing: Arc::new(move || Standing::of(&standing.applied(), &founders)),
+            refusals: Refusals::default(),
+            on_refused: Arc::new(|why, by| tracing::error!(?why, by, "refused")),
+        };
+        let transport = TcpTransport::new(presence.clone(), Arc::clone(&self.rt));
+        let transport: Arc<dyn PeerTransport> = match self.lies {
+            true => Arc::new(Liar(transport)),
+            false => Arc::new(Lossy(transport, AtomicBool::new(true))),
+        };
+        let stops: Arc<Mutex<Vec<Fault>>> = Arc::default();
+        let noted = Arc::clone(&stops);
+        let (node, handler) = RaftNode::start(NodeParts {
+            id,
+            cluster: "loopback".into(),
+            settings: self.settings.clone(),
+            log: Arc::new(log) as Arc<dyn LogStore>,
+            machine: Arc::clone(&machine) as Arc<dyn Machine>,
+            transport,
+            forwards: Arc::new(EchoForwards),
+            rt: Arc::clone(&self.rt),
+            remembered: Remembered::default(),
+            on_stop: Arc::new(move |fault| noted.lock().push(fault.clone())),
+        })
+        .await?;
+        let parts = ListenParts {
+            presence,
+            handler,
+            rt: Arc::clone(&self.rt),
+        };
+        let running = Running {
+            node,
+            machine,
+            stops,
+            _listener: AbortOnDrop::from(listen(socket, parts)),
+        };
+        self.running.insert(id, running);
+        Ok(())
+    }
+
+    /// The process dies; what was written stays.
+    pub(super) async fn kill(&mut self, id: u64) {
+        if let Some(running) = self.running.remove(&id) {
+            running.node.shutdown().await;
+        }
+        if let Some(machines) = self.machines.get_mut(&id) {
+            machines.disk.crash(usize::MAX, 0);
+            machines.store = Arc::new(machines.store.crash(usize::MAX));
+        }
+    }
+
+    pub(super) async fn restart(&mut self, id: u64) -> Result<(), Fault> {
+        let address = self.members.get(&id).cloned().unwrap_or_default();
+        // The listener of its former life may take a moment to go.
+        for _ in 0..200 {
+            if let Ok(socket) = TcpListener::bind(&address.peer).await {
+                return self.start(id, socket).await;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Err(Fault::invariant("its address is in use"))
+    }
+
+    /// A copy of a dead node's data directory.
+    pub(super) fn copy(&self, id: u64) -> Result<Machines, Fault> {
+        let machines = self.machines.get(&id);
+        let machines = machines.ok_or_else(|| Fault::invariant("never ran"))?;
+        Ok(Machines {
+            disk: machines.disk.copied(),
+            store: Arc::new(machines.store.copied()),
+        })
+    }
+
+    /// Waits until node `id` stops by itself, and says why.
+    pub(super) async fn stopped(&self, id: u64) -> Result<String, Fault> {
+        let running = self.running.get(&id);
+        let stops = running.map(|r| Arc::clone(&r.stops)).unwrap_or_default();
+        for _ in 0..1_000 {
+            if let Some(fault) = stops.lock().first() {
+                return Ok(fault.to_string());
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Err(Fault::invariant("it does not stop"))
+    }
+
+    pub(super) fn node(&self, id: u64) -> Result<&RaftNode<OnTokio>, Fault> {
+        let running = self.running.get(&id);
+        running
+            .map(|r| &r.node)
+            .ok_or_else(|| Fault::invariant("not running"))
+    }
+
+    /// The highest term that any node knows.
+    pub(super) fn term(&self) -> u64 {
+        let terms = self.running.values().map(|r| r.node.status().term);
+        terms.max().unwrap_or(0)
+    }
+
+    pub(super) async fn leader(&self) -> Result<u64, Fault> {
+        for _ in 0..800 {
+            for (id, running) in &self.running {
+                let status = running.node.status();
+                if status.is_leader() && status.quorum_ack_age_ms.is_some_and(|ms| ms < 300) {
+                    return Ok(*id);
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Err(Fault::invariant("no leader"))
+    }
+
+    /// Writes `count` batches through whoever leads, trying again when leadership moves.
+    pub(super) async fn write(&self, count: u64) -> Result<(), Fault> {
+        let mut left = count;
+        for _ in 0..count * 20 {
+            if left == 0 {
+                return Ok(());
+            }
+            let leader = self.node(self.leader().await?)?;
+            let proposal = leader.propose(leader.status().term, Bytes::from(vec![3; 200]));
+            match proposal.await {
+                Ok(written) => {
+                    left -= 1;
+                    let index = written.position.index;
+                    self.acknowledged.store(index, Ordering::SeqCst);
+                }
+                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+        Err(Fault::invariant("writes do not get through"))
+    }
+
+    /// Waits until every running node has applied all acknowledged writes and all that the leader has committed.
+    pub(super) async fn settle(&self) -> Result<(), Fault> {
+        let leader = self.leader().await?;
+        let committed = self.node(leader)?.status().committed.unwrap_or(0);
+        let committed = committed.max(self.acknowledged.load(Ordering::SeqCst));
+        for running in self.running.values() {
+            let applied = running.node.applied(committed);
+            let waited = tokio::time::timeout(Duration::from_secs(15), applied).await;
+            if !matches!(waited, Ok(Ok(_))) {
+                return Err(Fault::invariant("a node does not catch up"));
+            }
+        }
+        Ok(())
+    }
+}
