@@ -16,7 +16,7 @@ pub struct Usage {
 pub fn usage(pid: u32) -> Usage {
     Usage {
         cpu_ms: cpu_ms(pid).unwrap_or(0),
-        rss_bytes: rss_bytes(pid).unwrap_or(0),
+        rss_bytes: status_bytes(pid, "VmRSS:").unwrap_or(0),
     }
 }
 
@@ -41,9 +41,15 @@ pub fn compaction_ms(pid: u32) -> u64 {
     used.sum()
 }
 
-fn rss_bytes(pid: u32) -> Option<u64> {
+/// The most resident memory that `pid` has had.
+#[must_use]
+pub fn peak_rss_bytes(pid: u32) -> Option<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find(|l| l.starts_with("VmRSS:"))?;
+    let line = status.lines().find(|l| l.starts_with(field))?;
     let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
     Some(kib * 1024)
 }

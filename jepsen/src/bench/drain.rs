@@ -1,6 +1,7 @@
 //! Workers that claim and complete.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -39,11 +40,20 @@ pub struct Seen {
     pub by_tenant: BTreeMap<String, Vec<u64>>,
 }
 
+/// When the workers stop.
+#[derive(Clone, Debug)]
+pub(super) enum Goal {
+    /// After this many executions.
+    Completed(usize),
+    /// After `count` executions that were due `within` two RFC 3339 times. Others are completed, but not measured.
+    Due { count: usize, within: Range<String> },
+}
+
 struct Shared {
     api: Api,
     queue: String,
     shape: Shape,
-    want: usize,
+    goal: Goal,
     done: AtomicUsize,
     stop: AtomicBool,
     seen: Mutex<(Seen, std::collections::BTreeSet<String>)>,
@@ -60,11 +70,21 @@ pub async fn drain(
     shape: Shape,
     deadline: Duration,
 ) -> Result<(Seen, Duration), String> {
+    drain_to(api, queue, Goal::Completed(want), shape, deadline).await
+}
+
+pub(super) async fn drain_to(
+    api: &Api,
+    queue: &str,
+    goal: Goal,
+    shape: Shape,
+    deadline: Duration,
+) -> Result<(Seen, Duration), String> {
     let shared = Arc::new(Shared {
         api: api.clone(),
         queue: queue.to_owned(),
         shape,
-        want,
+        goal,
         done: AtomicUsize::new(0),
         stop: AtomicBool::new(false),
         seen: Mutex::default(),
@@ -82,7 +102,8 @@ pub async fn drain(
     };
     let ended = timeout(deadline, all).await;
     let completed = shared.done.load(Ordering::Relaxed);
-    ended.map_err(|_| format!("{completed} of {want} completed within {deadline:?}"))??;
+    let goal = &shared.goal;
+    ended.map_err(|_| format!("{completed} completed within {deadline:?}; wanted: {goal:?}"))??;
     let took = started.elapsed();
     let mut guard = shared.seen.lock().await;
     let mut seen = std::mem::take(&mut guard.0);
@@ -148,7 +169,8 @@ fn count_ok(shared: &Shared, results: Option<&Value>, sent: usize) -> Result<(),
     if ok != sent {
         return Err(format!("{ok} of {sent} reports accepted: {results:?}"));
     }
-    if shared.done.fetch_add(ok, Ordering::Relaxed) + ok >= shared.want {
+    let done = shared.done.fetch_add(ok, Ordering::Relaxed) + ok;
+    if matches!(shared.goal, Goal::Completed(count) if done >= count) {
         shared.stop.store(true, Ordering::Relaxed);
     }
     Ok(())
@@ -160,17 +182,16 @@ async fn note(shared: &Shared, leases: &[Value]) {
     }
     let mut guard = shared.seen.lock().await;
     for lease in leases {
+        let due = lease["due_at"].as_str().unwrap_or_default();
+        if matches!(&shared.goal, Goal::Due { within, .. } if !within.contains(&due.to_owned())) {
+            continue;
+        }
         let id = lease["execution_id"]
             .as_str()
             .unwrap_or_default()
             .to_owned();
         let late = lease["lateness_ms"].as_u64().unwrap_or(0);
-        let minute = lease["due_at"]
-            .as_str()
-            .unwrap_or_default()
-            .chars()
-            .take(16)
-            .collect();
+        let minute = due.chars().take(16).collect();
         if !guard.1.insert(id) {
             guard.0.repeated += 1;
         }
@@ -178,5 +199,8 @@ async fn note(shared: &Shared, leases: &[Value]) {
         guard.0.by_tenant.entry(tenant).or_default().push(late);
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
+    }
+    if matches!(shared.goal, Goal::Due { count, .. } if guard.1.len() >= count) {
+        shared.stop.store(true, Ordering::Relaxed);
     }
 }

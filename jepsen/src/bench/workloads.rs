@@ -1,5 +1,6 @@
 //! W1 to W4 and W6.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::http::Api;
 use crate::procfs;
 
+pub(super) const SCHEDULE_BATCH: usize = 500;
 pub(super) const BATCHED: Shape = Shape {
     workers: 16,
     max: 100,
@@ -276,27 +278,34 @@ pub(super) async fn put_schedules_of(
     count: usize,
     rule: impl Fn(usize) -> Value + Send + Sync + 'static,
 ) -> Result<(), String> {
-    const BATCH: usize = 500;
     let (api, prefix, rule) = (api.clone(), prefix.to_owned(), Arc::new(rule));
-    spread(count.div_ceil(BATCH), 8, move |batch| {
+    spread(count.div_ceil(SCHEDULE_BATCH), 8, move |batch| {
         let (api, prefix, rule) = (api.clone(), prefix.clone(), Arc::clone(&rule));
-        async move {
-            let range = batch * BATCH..((batch + 1) * BATCH).min(count);
-            let items: Vec<Value> = range
-                .map(|i| {
-                    json!({
-                        "schedule_id": format!("{prefix}-{i:08}"), "kind": "bench",
-                        "queue": prefix, "payload": payload_of(i), "rule": rule(i),
-                    })
-                })
-                .collect();
-            let expected = items.len();
-            let path = format!("/v1/tenants/{tenant}/schedules:batch");
-            let answer = post(&api, &path, &json!({"items": items})).await?;
-            check_batch(&answer, expected)
-        }
+        let numbers = batch * SCHEDULE_BATCH..((batch + 1) * SCHEDULE_BATCH).min(count);
+        async move { put_schedule_batch(&api, tenant, &prefix, numbers, rule.as_ref()).await }
     })
     .await
+}
+
+pub(super) async fn put_schedule_batch(
+    api: &Api,
+    tenant: &str,
+    prefix: &str,
+    numbers: Range<usize>,
+    rule: impl Fn(usize) -> Value,
+) -> Result<(), String> {
+    let items: Vec<Value> = numbers
+        .map(|i| {
+            json!({
+                "schedule_id": format!("{prefix}-{i:08}"), "kind": "bench",
+                "queue": prefix, "payload": payload_of(i), "rule": rule(i),
+            })
+        })
+        .collect();
+    let expected = items.len();
+    let path = format!("/v1/tenants/{tenant}/schedules:batch");
+    let answer = post(api, &path, &json!({"items": items})).await?;
+    check_batch(&answer, expected)
 }
 
 pub(super) async fn delete_schedules(api: &Api, prefix: &str, count: usize) -> Result<(), String> {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
+use jepsen::bench::mission::{self, Population};
 use jepsen::bench::report::{Setting, line, regressions};
 use jepsen::bench::{crowds, decades, disturbed, drills, labels, pages, resting, workloads};
 use jepsen::cluster::{Cluster, binary};
@@ -27,7 +28,7 @@ struct Options {
     nodes: usize,
     /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
     /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters); hot (w13 with schedules); logs (a flood of job output);
-    /// labels (a search among ten million executions).
+    /// labels (a search among ten million executions); mission (a burst among 50 million schedules).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -36,9 +37,19 @@ struct Options {
     /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
     #[arg(long)]
     full: bool,
-    /// How many schedules w5 loads; each million takes some 200 MB of disk at rest.
-    #[arg(long, default_value_t = 500_000)]
-    resting: usize,
+    /// How many schedules to load; each million takes some 200 MB of disk at rest. The default is 500,000 for w5,
+    /// and for mission 50 million on one node or five million on three.
+    #[arg(long)]
+    resting: Option<usize>,
+    /// How many schedules of mission are due at once.
+    #[arg(long, default_value_t = 50_000)]
+    burst: usize,
+    /// The minutes between the bursts of mission, which waits for the next one.
+    #[arg(long, default_value_t = 60)]
+    minutes: usize,
+    /// A directory in which mission keeps its data, so that later runs need not load it.
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
     /// More configuration for the nodes, as TOML; not for w8 to w10.
     #[arg(long, default_value = "")]
     settings: String,
@@ -54,6 +65,10 @@ impl Options {
     /// By what the amounts of work are divided.
     const fn scale(&self) -> usize {
         if self.quick { 10 } else { 1 }
+    }
+
+    fn node_settings(&self) -> String {
+        format!("{}\n{SETTINGS}", self.settings)
     }
 }
 
@@ -113,11 +128,14 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     };
     let mut all = Vec::new();
     for workload in &options.only {
-        measure(options, workload, |(name, figures)| {
+        let print = |(name, figures): (String, Value)| {
             println!("{}", line(&setting, &name, figures.clone()));
             all.push((name, figures));
-        })
-        .await?;
+        };
+        match workload.as_str() {
+            "mission" => measure_mission(options, print).await?,
+            other => measure(options, other, print).await?,
+        }
     }
     if let Some(file) = &options.plot {
         let points = all.iter().filter(|(name, _)| name.starts_with("W15"));
@@ -133,7 +151,7 @@ async fn measure(
     workload: &str,
     mut print: impl FnMut((String, Value)),
 ) -> Result<(), String> {
-    let (scale, settings) = (options.scale(), format!("{}\n{SETTINGS}", options.settings));
+    let (scale, settings) = (options.scale(), options.node_settings());
     let fresh = || Cluster::start(options.nodes, &settings);
     let sizes = |usual: usize, full: usize| {
         [usual / scale]
@@ -154,7 +172,7 @@ async fn measure(
         }
         "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
         "w5" => {
-            for count in sizes(options.resting, 5_000_000) {
+            for count in sizes(options.resting.unwrap_or(500_000), 5_000_000) {
                 print(resting::resting(&mut fresh().await?, count).await?);
             }
         }
@@ -195,6 +213,23 @@ async fn measure(
         "w16" => print(disturbed::windows(1_000_000 / scale, &settings).await?),
         "w17" => print(disturbed::full_load(60 / scale, &settings).await?),
         other => return Err(format!("no workload {other:?}; --help lists them")),
+    }
+    Ok(())
+}
+
+async fn measure_mission(
+    options: &Options,
+    mut print: impl FnMut((String, Value)),
+) -> Result<(), String> {
+    let (scale, is_single) = (options.scale(), options.nodes == 1);
+    let usual = if is_single { 50_000_000 } else { 5_000_000 };
+    let schedules = options.resting.unwrap_or(usual / scale);
+    let population = Population::new(schedules, options.burst / scale, options.minutes)?;
+    let mut cluster = Cluster::start(options.nodes, &options.node_settings()).await?;
+    let (name, figures) = mission::run(&mut cluster, population, options.keep.as_deref()).await?;
+    print((name, figures.clone()));
+    if is_single {
+        mission::check(&figures)?;
     }
     Ok(())
 }
