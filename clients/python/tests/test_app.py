@@ -95,6 +95,7 @@ def test_arguments_and_results_keep_their_types(hint, value):
     assert type(received[0]) is type(result) is type(value)
 
 
+@pytest.mark.python314
 @pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated lazily from Python 3.14 on")
 def test_a_lazy_annotation_may_be_unknown():
     app = punctual.App()
