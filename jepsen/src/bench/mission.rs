@@ -41,7 +41,7 @@ pub async fn run(
         Some(dir) => load_once(cluster, population, dir).await?,
     };
     let mut figures = json!({"load": loaded});
-    // Also empties the caches, so that a first run and a later one measure the same.
+    // The restart also empties the nodes' caches, which the load has filled.
     figures["restart_to_ready_ms"] = json!(millis(restart(cluster, keep).await?));
     let period_ms = population.minutes as u64 * 60_000;
     let top = (wall_ms() + CATCH_UP_MS).next_multiple_of(period_ms);

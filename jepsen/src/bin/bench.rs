@@ -37,17 +37,17 @@ struct Options {
     /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
     #[arg(long)]
     full: bool,
-    /// How many schedules to load; each million takes some 200 MB of disk at rest. The default is 500,000 for w5,
+    /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for w5,
     /// and for mission 50 million on one node or five million on three.
     #[arg(long)]
     resting: Option<usize>,
-    /// How many schedules of mission are due at once.
+    /// For mission: how many schedules are due at once, from 1 to 5,000,000.
     #[arg(long, default_value_t = 50_000)]
     burst: usize,
-    /// The minutes between the bursts of mission, which waits for the next one.
+    /// For mission: the minutes between bursts, a divisor of 60. The run waits for the next burst.
     #[arg(long, default_value_t = 60)]
     minutes: usize,
-    /// A directory in which mission keeps its data, so that later runs need not load it.
+    /// For mission: keep the loaded data in this directory, and reuse it in later runs.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// More configuration for the nodes, as TOML; not for w8 to w10.

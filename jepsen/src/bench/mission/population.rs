@@ -15,6 +15,8 @@ pub(super) const STEADY_PER_SECOND: usize = 60;
 const TENANTS: usize = 1_000;
 /// The hot tenant owns one batch in this many.
 const HOT_EVERY: usize = 10;
+/// All of the hot tenant's schedules at the benchmark's full size.
+const BURST_MAX: usize = 5_000_000;
 
 /// Most schedules are idle. Those that fire are spread evenly among them, so that their rows are not adjacent on disk.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +34,11 @@ impl Population {
     pub fn new(schedules: usize, burst: usize, minutes: usize) -> Result<Self, String> {
         if !60_usize.is_multiple_of(minutes) {
             return Err(format!("--minutes must divide 60, but is {minutes}"));
+        }
+        if !(1..=BURST_MAX).contains(&burst) {
+            return Err(format!(
+                "--burst must be between 1 and {BURST_MAX}, but is {burst}"
+            ));
         }
         let population = Self {
             schedules,
@@ -148,6 +155,8 @@ mod tests {
         assert!(error(100_000, 50_000, 60).contains("at least 500000"));
         assert!(error(100_000, 1_000, 60).contains("at least 240000"));
         assert!(error(500_001, 50_000, 60).contains("a multiple of 5000"));
+        assert!(error(500_000, 0, 60).contains("--burst must be between"));
+        assert!(error(500_000, usize::MAX, 60).contains("--burst must be between"));
         assert!(error(500_000, 50_000, 7).contains("must divide 60"));
         assert!(error(500_000, 50_000, 0).contains("must divide 60"));
     }
