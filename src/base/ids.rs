@@ -5,6 +5,7 @@
 //! 1. A value of a name type satisfies its alphabet and length; only validating constructors make one from text.
 //! 2. Numbers ([`TenantNo`], [`QueueNo`]) are given by apply, from 1 upwards, and never used again.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,10 +18,24 @@ use crate::limits::{self, Bound};
 #[error("{0}")]
 pub struct InvalidName(pub String);
 
+/// The order of `str`. Names are the keys of most maps, and so short that calling `memcmp` costs more than comparing them.
+#[inline]
+fn compare(mut a: &[u8], mut b: &[u8]) -> Ordering {
+    while let (Some((x, a_rest)), Some((y, b_rest))) =
+        (a.split_first_chunk(), b.split_first_chunk())
+    {
+        if x != y {
+            return u64::from_be_bytes(*x).cmp(&u64::from_be_bytes(*y));
+        }
+        (a, b) = (a_rest, b_rest);
+    }
+    a.iter().cmp(b)
+}
+
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $check:path) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(Arc<str>);
 
@@ -38,6 +53,20 @@ macro_rules! name_type {
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
+            }
+        }
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(self.0.as_bytes(), other.0.as_bytes())
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
             }
         }
 
@@ -369,6 +398,17 @@ impl ExecutionId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_sort_as_their_text() {
+        let texts = (1..20).flat_map(|len| ["", "0z", "z0"].map(|end| "a".repeat(len) + end));
+        let names: Vec<_> = texts.map(|text| QueueId::new(&text).unwrap()).collect();
+        for a in &names {
+            for b in &names {
+                assert_eq!(a.cmp(b), a.as_str().cmp(b.as_str()), "{a} {b}");
+            }
+        }
+    }
 
     #[test]
     fn names_are_checked() {

@@ -19,11 +19,11 @@ const HEADER_LEN: usize = 4;
 /// # Errors
 /// [`Fault::Invariant`] when it is over [`VALUE_MAX`]: bounds on requests keep values below it.
 pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, Fault> {
-    let mut out = Vec::with_capacity(256);
+    let mut out = Vec::with_capacity(512);
     out.push(record::FORMAT);
     out.extend_from_slice(&T::KIND.to_le_bytes());
     out.push(T::VERSION);
-    record::encode(value, &mut out)
+    record::encode_without_level(value, &mut out)
         .map_err(|e| Fault::invariant(format!("value of kind {}: {e}", T::KIND)))?;
     if out.len() > VALUE_MAX {
         let len = out.len();

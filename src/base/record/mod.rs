@@ -93,6 +93,17 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<u16
     write::encode(value, out, rehearsal::added())
 }
 
+/// [`encode`] without the cost of finding the feature level.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_without_level<T: Serialize + ?Sized>(
+    value: &T,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    write::encode_from(u16::MAX, value, out, rehearsal::added()).map(drop)
+}
+
 /// Reads a value that takes all of `bytes`. Memory is bounded by their number: a length is believed only as far as bytes
 /// follow it.
 ///

@@ -18,10 +18,20 @@ pub(super) fn encode<T: Serialize + ?Sized>(
     out: &mut Vec<u8>,
     added: Index<'_>,
 ) -> Result<u16, Error> {
+    encode_from(FIRST_LEVEL, value, out, added)
+}
+
+/// Returns at least `level`. With `u16::MAX`, no level is looked up.
+pub(super) fn encode_from<T: Serialize + ?Sized>(
+    level: u16,
+    value: &T,
+    out: &mut Vec<u8>,
+    added: Index<'_>,
+) -> Result<u16, Error> {
     let mut writer = Writer {
         out,
         added,
-        level: FIRST_LEVEL,
+        level,
         depth: 0,
     };
     value.serialize(&mut writer)?;
@@ -60,7 +70,9 @@ impl<'a> Writer<'a> {
 
     #[inline(always)]
     fn need(&mut self, to: &str, variant: &str, count: u8) {
-        self.level = self.level.max(self.added.level(to, variant, count));
+        if self.level < u16::MAX {
+            self.level = self.level.max(self.added.level(to, variant, count));
+        }
     }
 
     #[inline]
