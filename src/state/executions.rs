@@ -128,7 +128,7 @@ pub(super) fn insert(
     operations::note(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
     let key = keys::execution(execution.tenant, &execution.id);
-    context.put(Family::Live, key, &execution)?;
+    context.insert(Family::Live, key, &execution)?;
     Ok(execution.id)
 }
 
@@ -230,7 +230,7 @@ fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         execution.payload = StoredPayload::Body { len };
         let key = keys::body(execution.tenant, &execution.id);
-        context.txn.put(Family::Body, key, bytes);
+        context.txn.insert(Family::Body, key, bytes);
     }
     if execution.chosen_id {
         let row = ChosenId {

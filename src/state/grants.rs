@@ -110,7 +110,7 @@ fn grant_one(
     let lease = lease_for(context, command, &execution);
     context.feed_leased(&execution, &lease);
     let row = keys::lease(lease.tenant, &lease.execution);
-    context.put(Family::Live, row, &lease)?;
+    context.insert(Family::Live, row, &lease)?;
     context.effects.push(Effect::WatchLease {
         tenant: lease.tenant,
         execution: lease.execution.clone(),

@@ -34,15 +34,19 @@ use punctual_base::fault::Fault;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod family;
+mod inline_key;
 pub mod log;
 pub mod mem;
+mod overlay;
 pub mod txn;
 mod watched;
+mod write_back;
 
 pub use family::{Family, PerFamily};
 pub use mem::MemStore;
 pub use txn::Txn;
 pub use watched::{OnUnreadable, Watched};
+pub use write_back::WriteBack;
 
 /// A half-open range of keys: `from` included, `to` excluded (`None`: to the end of the family).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +153,8 @@ pub trait View: Send + Sync {
 pub struct WriteBatch {
     /// In order of issue; `None` deletes.
     pub ops: Vec<(Family, Vec<u8>, Option<Vec<u8>>)>,
+    /// The ascending positions in `ops` of keys that are known not to exist before this batch. See [`Txn::insert`].
+    pub new_keys: Vec<usize>,
 }
 
 impl WriteBatch {

@@ -13,20 +13,28 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Range;
-use std::iter::Peekable;
-use std::ops::{Bound, ControlFlow, Deref};
+use std::collections::btree_map::Entry;
+use std::ops::Deref;
 use std::sync::Arc;
 
-use super::{Direction, Family, KeyRange, PerFamily, View, Visit, WriteBatch};
+use super::inline_key::InlineKey;
+use super::{Direction, Family, KeyRange, PerFamily, View, Visit, WriteBatch, overlay};
 use punctual_base::fault::Fault;
 
-/// Pending writes of one family; `None` is a delete.
-type Pending = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+/// Pending writes of one family.
+type Pending = BTreeMap<InlineKey, Write>;
+
+struct Write {
+    key: Vec<u8>,
+    /// `None` is a delete.
+    value: Option<Vec<u8>>,
+    /// The base is known not to have the key.
+    is_new: bool,
+}
 
 /// Base values read ahead, sorted by key without repeats; `None` is a known absence. A sorted
 /// vector: filled in one go, read many times, and never iterated for anything that is replicated.
-type Fetched = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+type Fetched = Vec<(InlineKey, Option<Vec<u8>>)>;
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
@@ -88,7 +96,7 @@ impl<'a> Txn<'a> {
         keys.retain(|(family, key)| self.known(*family, key).is_none());
         keys.sort_unstable();
         keys.dedup();
-        for group in keys.chunk_by_mut(|a, b| a.0 == b.0) {
+        for group in keys.chunk_by(|a, b| a.0 == b.0) {
             let Some(family) = group.first().map(|(family, _)| *family) else {
                 continue;
             };
@@ -97,10 +105,7 @@ impl<'a> Txn<'a> {
             if values.len() != group.len() {
                 return Err(Fault::invariant("multi_get answers each key"));
             }
-            let found = group
-                .iter_mut()
-                .map(|(_, key)| std::mem::take(key))
-                .zip(values);
+            let found = group.iter().map(|(_, key)| InlineKey::new(key)).zip(values);
             let fetched = self.fetched.get_mut(family);
             let sorted = fetched.is_empty();
             fetched.extend(found);
@@ -133,13 +138,28 @@ impl<'a> Txn<'a> {
 
     /// Sets `key` to `value`. The base is not read.
     pub fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
-        self.pending.get_mut(family).insert(key, Some(value));
+        self.set(family, key, Some(value), false);
+    }
+
+    /// [`Txn::put`] for a key that does not exist, so that [`WriteBack`](crate::WriteBack) can skip its later delete.
+    ///
+    /// The caller must be sure: if the key does exist, that delete is lost. Only [`MemStore`](crate::MemStore) checks it.
+    pub fn insert(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
+        self.set(family, key, Some(value), true);
     }
 
     /// Removes `key`, present or not. The base is not read, so a delete of an absent key is written
     /// too.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
-        self.pending.get_mut(family).insert(key, None);
+        self.set(family, key, None, false);
+    }
+
+    fn set(&mut self, family: Family, key: Vec<u8>, value: Option<Vec<u8>>, is_new: bool) {
+        match self.pending.get_mut(family).entry(InlineKey::new(&key)) {
+            // Only the first write of a key says something about the base.
+            Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
+            Entry::Vacant(free) => _ = free.insert(Write { key, value, is_new }),
+        }
     }
 
     /// How many keys the batch would touch: what the write budget of a command counts.
@@ -151,22 +171,26 @@ impl<'a> Txn<'a> {
     /// The writes, each key once with its final value, sorted by family and key.
     #[must_use]
     pub fn into_batch(self) -> WriteBatch {
-        let mut ops = Vec::with_capacity(self.touched_count());
+        let (mut ops, mut new_keys) = (Vec::with_capacity(self.touched_count()), Vec::new());
         for (family, pending) in self.pending {
-            ops.extend(pending.into_iter().map(|(key, value)| (family, key, value)));
+            for write in pending.into_values() {
+                new_keys.extend(write.is_new.then_some(ops.len()));
+                ops.push((family, write.key, write.value));
+            }
         }
-        WriteBatch { ops }
+        WriteBatch { ops, new_keys }
     }
 
     /// What memory says of `key`: `None` when the base must be asked, `Some(None)` when it is
     /// absent.
     fn known(&self, family: Family, key: &[u8]) -> Option<Option<&[u8]>> {
-        if let Some(pending) = self.pending.get(family).get(key) {
-            return Some(pending.as_deref());
+        let key = InlineKey::new(key);
+        if let Some(pending) = self.pending.get(family).get(&key) {
+            return Some(pending.value.as_deref());
         }
         let fetched = self.fetched.get(family);
         let place = fetched
-            .binary_search_by(|(known, _)| known.as_slice().cmp(key))
+            .binary_search_by(|(known, _)| known.cmp(&key))
             .ok()?;
         fetched.get(place).map(|(_, value)| value.as_deref())
     }
@@ -178,20 +202,7 @@ impl View for Txn<'_> {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
-        let mut missing = Vec::new();
-        for key in keys {
-            if self.known(family, key).is_none() {
-                missing.push(*key);
-            }
-        }
-        let mut read = self.base.multi_get(family, &missing)?.into_iter();
-        let found = keys.iter().map(|key| match self.known(family, key) {
-            Some(known) => Ok(known.map(<[u8]>::to_vec)),
-            None => read
-                .next()
-                .ok_or_else(|| Fault::invariant("multi_get answers each key")),
-        });
-        found.collect()
+        overlay::multi_get(&*self.base, family, keys, |key| self.known(family, key))
     }
 
     fn scan(
@@ -204,94 +215,9 @@ impl View for Txn<'_> {
         if range.is_empty() {
             return Ok(());
         }
-        let to = match &range.to {
-            Some(to) => Bound::Excluded(to.as_slice()),
-            None => Bound::Unbounded,
-        };
-        let from = Bound::Included(range.from.as_slice());
-        let local = self.pending.get(family).range::<[u8], _>((from, to));
-        let mut merge = Merge {
-            local: Walk { local, direction }.peekable(),
-            direction,
-            visit,
-        };
-        if merge.local.peek().is_none() {
-            return self.base.scan(family, range, direction, merge.visit);
-        }
-        let mut ended = false;
-        self.base
-            .scan(family, range, direction, &mut |key, value| {
-                let flow = merge.base_row(key, value);
-                ended = flow.is_break();
-                flow
-            })?;
-        if !ended {
-            // Whoever asked for the end has it already: nothing is left to stop.
-            let _ = merge.rest();
-        }
-        Ok(())
-    }
-}
-
-/// The pending rows of a range, in the direction of a scan.
-struct Walk<'t> {
-    local: Range<'t, Vec<u8>, Option<Vec<u8>>>,
-    direction: Direction,
-}
-
-impl<'t> Iterator for Walk<'t> {
-    type Item = (&'t Vec<u8>, &'t Option<Vec<u8>>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match self.direction {
-            Direction::Forward => self.local.next(),
-            Direction::Backward => self.local.next_back(),
-        }
-    }
-}
-
-/// Weaves pending rows between the rows of the base.
-struct Merge<'t, 'v, 'c> {
-    local: Peekable<Walk<'t>>,
-    direction: Direction,
-    visit: &'v mut Visit<'c>,
-}
-
-impl Merge<'_, '_, '_> {
-    /// Visits the pending rows before `key`, then `key` itself unless a pending row replaces or
-    /// removes it.
-    fn base_row(&mut self, key: &[u8], value: &[u8]) -> ControlFlow<()> {
-        while let Some((pending, _)) = self.local.peek() {
-            let before = match self.direction {
-                Direction::Forward => pending.as_slice() < key,
-                Direction::Backward => pending.as_slice() > key,
-            };
-            let same = pending.as_slice() == key;
-            if !before && !same {
-                break;
-            }
-            self.pending_row()?;
-            if same {
-                return ControlFlow::Continue(());
-            }
-        }
-        (self.visit)(key, value)
-    }
-
-    /// Visits every pending row that is left.
-    fn rest(&mut self) -> ControlFlow<()> {
-        while self.local.peek().is_some() {
-            self.pending_row()?;
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// Takes the next pending row and visits it unless it is a delete.
-    fn pending_row(&mut self) -> ControlFlow<()> {
-        match self.local.next() {
-            Some((key, Some(value))) => (self.visit)(key, value),
-            Some((_, None)) | None => ControlFlow::Continue(()),
-        }
+        let rows = self.pending.get(family).range(InlineKey::bounds(range));
+        let rows = rows.map(|(_, write)| (write.key.as_slice(), write.value.as_deref()));
+        overlay::scan(&*self.base, family, range, direction, rows, visit)
     }
 }
 

@@ -40,7 +40,7 @@ use punctual_state::replica::Replica;
 use punctual_state::verify;
 use punctual_store::log::LogRecord;
 use punctual_store::{
-    Checkpoint, Direction, Family, KeyRange, MemStore, Staging, View, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, MemStore, Staging, View, WriteBack, WriteBatch,
 };
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -87,7 +87,11 @@ impl Workload for SchedulerWorkload {
     fn open(&self, node: &NodeContext) -> Result<Arc<dyn Machine>, Fault> {
         let id = node.scope.node;
         let store = Arc::clone(self.shared.stores.lock().entry(id).or_default());
-        let mut replica = Replica::open(store)?;
+        // Only some nodes buffer their writes, so the digests compare both kinds. The others check each inserted key.
+        let mut replica = match id % 2 {
+            0 => Replica::open(Arc::new(WriteBack::new(store, 16 << 10)))?,
+            _ => Replica::open(store)?,
+        };
         replica.digests = Digests::every(Millis::secs(1), Millis::secs(4));
         let replica = Arc::new(replica);
         let member = Member {
@@ -367,8 +371,9 @@ impl Witnessed {
         self.replica.digests.step(usize::MAX)?;
         if self.node == self.shared.rotten.load(Ordering::Relaxed) {
             // Again and again, since a snapshot would mend it.
-            let ops = vec![(Family::Body, b"rot".to_vec(), Some(Vec::new()))];
-            return self.replica.store().write(WriteBatch { ops });
+            let mut batch = WriteBatch::default();
+            batch.put(Family::Body, b"rot".to_vec(), Vec::new());
+            return self.replica.store().write(batch);
         }
         self.world.counters().add("digests", 1);
         let mut first = self.shared.digests.lock();

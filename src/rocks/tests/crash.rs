@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use super::*;
-use punctual_store::WriteBatch;
+use punctual_store::{WriteBack, WriteBatch};
 
 /// Tells a child where to work, and at which step to die.
 const PLACE: &str = "PUNCTUAL_TEST_PLACE";
@@ -59,6 +59,7 @@ fn child_writes_without_end() {
     // Small memtables: about every 1,500 writes RocksDB flushes of its own accord. Empty ones take
     // 3.5 MiB, so with much less room every write during a flush would start the next one.
     let store = RocksStore::open(&place, &RocksMemory::new(1 << 20, 12 << 20)).unwrap();
+    let store = WriteBack::new(Arc::new(store), 64 << 10);
     let from = number_in(&store, Family::Meta);
     println!();
     for n in from + 1.. {

@@ -8,7 +8,7 @@ use punctual_model::due::{DueEntry, DueKey, DueKind};
 use punctual_store::due;
 
 impl Context<'_> {
-    /// Puts an entry into the due index and tells the leader. The owner stores the answer.
+    /// Puts an entry into the due index and tells the leader. The owner has removed its former entry, and stores the result.
     pub fn arm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, due_at: Timestamp) -> DueKey {
         let key = DueKey::new(self.now, due_at);
         let entry = DueEntry {
@@ -18,7 +18,7 @@ impl Context<'_> {
             id: id.to_owned(),
         };
         self.txn
-            .put(due::family(key.level), due::encode(&entry), Vec::new());
+            .insert(due::family(key.level), due::encode(&entry), Vec::new());
         self.effects.push(Effect::ArmDue(entry));
         key
     }

@@ -58,7 +58,7 @@ impl Context<'_> {
     fn enter_line(&mut self, execution: &Execution) -> Result<(), Fault> {
         let line_at = execution.line_at.unwrap_or(self.now);
         let item = ready_item(execution, line_at);
-        self.put(Family::Lines, ready_key(execution, line_at), &item.hint)?;
+        self.insert(Family::Lines, ready_key(execution, line_at), &item.hint)?;
         self.count(execution.queue, execution.tenant, Counted::Ready, 1)?;
         self.effects.push(Effect::OfferReady(Box::new(item)));
         Ok(())

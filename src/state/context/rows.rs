@@ -54,6 +54,20 @@ impl Context<'_> {
         Ok(())
     }
 
+    /// [`Self::put`] for a row that does not exist; see [`Txn::insert`](punctual_store::Txn::insert).
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn insert<T: Stored>(
+        &mut self,
+        family: Family,
+        key: Vec<u8>,
+        row: &T,
+    ) -> Result<(), Fault> {
+        self.txn.insert(family, key, value::encode(row)?);
+        Ok(())
+    }
+
     /// Removes a row.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.txn.delete(family, key);

@@ -34,7 +34,13 @@ fn of(world: &World) -> Vec<Digest> {
 
 fn write(world: &World, family: Family, key: &[u8], value: Option<Vec<u8>>) {
     let ops = vec![(family, key.to_vec(), value)];
-    world.store.write(WriteBatch { ops }).unwrap();
+    world
+        .store
+        .write(WriteBatch {
+            ops,
+            ..WriteBatch::default()
+        })
+        .unwrap();
 }
 
 #[test]
@@ -133,7 +139,12 @@ fn the_weekly_one_finds_a_damaged_table_that_nobody_asks_for() {
         )
     };
     let (store, ops) = (open(), (0..1_000).map(row).collect());
-    store.write(WriteBatch { ops }).unwrap();
+    store
+        .write(WriteBatch {
+            ops,
+            ..WriteBatch::default()
+        })
+        .unwrap();
     store.flush().unwrap();
     drop(store);
     for entry in std::fs::read_dir(dir.path().join("state/1")).unwrap() {

@@ -544,6 +544,7 @@ fn apply_does_the_same_on_disk() {
         let place = tempfile::tempdir().expect("a directory");
         let open = || {
             let store = RocksStore::open(place.path(), &memory).expect("opens");
+            let store = punctual_store::WriteBack::new(Arc::new(store), 16 << 10);
             Real::over(Arc::new(store))
         };
         let before = {

@@ -1,5 +1,6 @@
 //! What a [`Txn`] shows and writes, against plain maps.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proptest::prelude::*;

@@ -1,0 +1,86 @@
+//! A key for ordered maps in memory, which is compared without following a pointer or calling `memcmp`.
+
+use std::cmp::Ordering;
+use std::ops::Bound;
+
+use crate::KeyRange;
+
+/// Fits the keys of executions with generated ids, in every column family.
+const INLINE_BYTES: usize = 40;
+
+/// Sorts as its bytes do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InlineKey {
+    /// The first bytes, padded with zeros.
+    head: [u8; INLINE_BYTES],
+    whole: Whole,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Whole {
+    /// The length of a key that fits into the head.
+    Inline(usize),
+    Long(Box<[u8]>),
+}
+
+impl InlineKey {
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        let (mut head, len) = ([0; INLINE_BYTES], bytes.len().min(INLINE_BYTES));
+        head[..len].copy_from_slice(&bytes[..len]);
+        let whole = match len == bytes.len() {
+            true => Whole::Inline(len),
+            false => Whole::Long(bytes.into()),
+        };
+        Self { head, whole }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        match &self.whole {
+            Whole::Inline(len) => &self.head[..*len],
+            Whole::Long(bytes) => bytes,
+        }
+    }
+
+    pub(crate) fn bounds(range: &KeyRange) -> (Bound<Self>, Bound<Self>) {
+        let to = range.to.as_deref().map(Self::new);
+        let to = to.map_or(Bound::Unbounded, Bound::Excluded);
+        (Bound::Included(Self::new(&range.from)), to)
+    }
+}
+
+impl Ord for InlineKey {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        for (a, b) in self.head.as_chunks().0.iter().zip(other.head.as_chunks().0) {
+            if a != b {
+                return u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b));
+            }
+        }
+        self.whole.cmp(&other.whole)
+    }
+}
+
+impl PartialOrd for InlineKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_sort_as_their_bytes_at_every_length() {
+        let ends: [&[u8]; 5] = [&[], &[1], &[1, 0], &[0, 255], &[255]];
+        let zeros = (0..INLINE_BYTES + 3).map(|len| vec![0; len]);
+        let keys = zeros.flat_map(|zeros| ends.map(|end| [&zeros, end].concat()));
+        let keys: Vec<_> = keys.collect();
+        for a in &keys {
+            assert_eq!(InlineKey::new(a).bytes(), a);
+            for b in &keys {
+                assert_eq!(InlineKey::new(a).cmp(&InlineKey::new(b)), a.cmp(b));
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads a base view together with pending writes that lie over it.
+
+use std::ops::ControlFlow;
+
+use crate::{Direction, Family, KeyRange, View, Visit};
+use punctual_base::fault::Fault;
+
+/// A key with its pending value. `None` is a delete.
+type PendingRow<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// [`View::multi_get`] that reads from `base` only the keys for which `pending` returns `None`.
+pub(crate) fn multi_get<'a>(
+    base: &dyn View,
+    family: Family,
+    keys: &[&[u8]],
+    pending: impl Fn(&[u8]) -> Option<Option<&'a [u8]>>,
+) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+    let known: Vec<_> = keys.iter().map(|key| pending(key)).collect();
+    let missing = keys.iter().zip(&known).filter(|(_, it)| it.is_none());
+    let missing: Vec<&[u8]> = missing.map(|(key, _)| *key).collect();
+    let mut read = base.multi_get(family, &missing)?.into_iter();
+    let values = known.into_iter().map(|known| match known {
+        Some(value) => Ok(value.map(<[u8]>::to_vec)),
+        None => read
+            .next()
+            .ok_or_else(|| Fault::invariant("multi_get answers each key")),
+    });
+    values.collect()
+}
+
+/// [`View::scan`] that merges `pending`, the pending rows of `range` in ascending order, into the rows of `base`.
+pub(crate) fn scan<'a>(
+    base: &dyn View,
+    family: Family,
+    range: &KeyRange,
+    direction: Direction,
+    mut pending: impl DoubleEndedIterator<Item = PendingRow<'a>>,
+    visit: &mut Visit<'_>,
+) -> Result<(), Fault> {
+    let mut pending = std::iter::from_fn(|| match direction {
+        Direction::Forward => pending.next(),
+        Direction::Backward => pending.next_back(),
+    })
+    .peekable();
+    if pending.peek().is_none() {
+        return base.scan(family, range, direction, visit);
+    }
+    let mut visit_present = |(key, value): PendingRow<'_>| {
+        value.map_or(ControlFlow::Continue(()), |value| visit(key, value))
+    };
+    let mut visit_through = |key: &[u8], value: &[u8]| {
+        let is_reached = |row: &PendingRow<'_>| match direction {
+            Direction::Forward => row.0 <= key,
+            Direction::Backward => row.0 >= key,
+        };
+        while let Some(row) = pending.next_if(is_reached) {
+            visit_present(row)?;
+            if row.0 == key {
+                return ControlFlow::Continue(());
+            }
+        }
+        visit_present((key, Some(value)))
+    };
+    let mut flow = ControlFlow::Continue(());
+    base.scan(family, range, direction, &mut |key, value| {
+        flow = visit_through(key, value);
+        flow
+    })?;
+    if flow.is_continue() {
+        let _stopped_early = pending.try_for_each(visit_present);
+    }
+    Ok(())
+}
