@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 use crate::certificates::Certificates;
 use crate::clock::clock_of;
@@ -37,10 +36,8 @@ use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::{Leader, LeaderParts};
 use punctual_oidc::Sso;
-use punctual_raft::net::{ListenParts, Presence, TcpTransport, introduce, listen};
-use punctual_raft::{
-    Consensus, Forward, ForwardHandler, NodeParts, PeerHandler, TokioNode, other_voters,
-};
+use punctual_raft::net::{ListenParts, TcpTransport, introduce, listen};
+use punctual_raft::{Consensus, Forward, ForwardHandler, NodeParts, TokioNode, other_voters};
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksMemory, RocksStore};
 use punctual_state::machine::{Applied, Machine};
@@ -48,7 +45,7 @@ use punctual_state::replica::Replica;
 use punctual_store::log::LogStore;
 use punctual_store::log::remembered::Remembered;
 use punctual_store::log::witness::WAY_BACK;
-use punctual_store::{StateStore, Watched};
+use punctual_store::{StateStore, Watched, WriteBack};
 
 /// How long a planned stop waits for another node to take the lead.
 const HAND_OVER: Duration = Duration::from_secs(3);
@@ -65,13 +62,12 @@ pub(super) async fn serve(
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let (replica, unreadable) = open_state(&config, data, open_files)?;
     let clock = clock_of(&config, data, &replica)?;
-    let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
+    let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
     let _reloading = (tls.follow(&rt), reload::on_hangup(&config, &tls, &rt)?);
     let config = identify(config, data, &replica, &tls, &rt).await?;
-    let raft_rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(raft_handle.clone(), clock));
     let late = Arc::new(LateForwards::default());
-    let raft = start_raft(&config, data, &replica, &late, &tls, (raft_rt, raft_handle)).await?;
+    let raft = start_raft(&config, data, &replica, &late, &tls, (&rt, raft_handle)).await?;
     unreadable.ask(Arc::downgrade(&raft.node) as _);
     let settings = leader_settings(&config);
     let peers = MeasuredClocks::new(
@@ -103,7 +99,7 @@ pub(super) async fn serve(
     });
     api.trust(issuers);
     api.show(Arc::new(Console::default()));
-    late.set(Arc::new(Forwarded::new(Arc::clone(&api))), &rt);
+    late.0.get_or_init(|| Forwarded::new(Arc::clone(&api)));
     let calls = HttpCalls::start(&config, &api, &rt)
         .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;
     let _tasks = start_tasks(&config, &api, first, background);
@@ -225,6 +221,9 @@ fn open_state(
     let store = RocksStore::open(data.path(), &memory)?;
     let unreadable = Arc::new(Unreadable::default());
     let met = Arc::clone(&unreadable);
+    // Small, because apply waits while a full buffer is written.
+    let write_back = size(config.store.write_buffer_bytes / 16).min(4 << 20);
+    let store = WriteBack::new(Arc::new(store), write_back);
     let store = Watched::new(Arc::new(store), Arc::new(move |fault| met.met(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     Ok((Arc::new(replica), unreadable))
@@ -252,8 +251,9 @@ async fn start_raft(
     replica: &Arc<Replica>,
     late: &Arc<LateForwards>,
     tls: &Certificates,
-    (rt, handle): (Arc<dyn Runtime>, Handle),
+    (api_rt, handle): (&Arc<dyn Runtime>, Handle),
 ) -> Result<Raft, NodeError> {
+    let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(handle.clone(), api_rt.clock()));
     if config.accept_data_loss {
         accept_loss(config, data, &replica.applied())?;
     }
@@ -261,7 +261,8 @@ async fn start_raft(
     let log: Arc<dyn LogStore> = Arc::new(log);
     let presence = presence(config, data, replica, tls, rt.as_ref())?;
     let presence = or_begin_anew(presence, config, Arc::downgrade(&log));
-    let transport = TcpTransport::new(presence.clone(), Arc::clone(&rt));
+    let transport =
+        TcpTransport::forwarding_on(presence.clone(), Arc::clone(&rt), Arc::clone(api_rt));
     let parts = NodeParts {
         id: config.node_id,
         cluster: config.cluster_name.clone(),
@@ -297,13 +298,16 @@ async fn start_raft(
     let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.get_to_know(&transport, consensus, &rt);
     let entrance = enter(config, &node, &presence, rt.as_ref());
-    let listener = match config.peer_listen {
-        Some(address) => Some(listen_for_peers(address, presence, handler, rt)?),
-        None => None,
+    let parts = ListenParts {
+        presence,
+        handler,
+        rt,
+        forward_rt: Arc::clone(api_rt),
     };
+    let listener = config.peer_listen.map(|at| listen_for_peers(at, parts));
     Ok(Raft {
         node,
-        _listener: listener,
+        _listener: listener.transpose()?,
         _greetings: greetings.into(),
         _entrance: entrance,
     })
@@ -319,18 +323,8 @@ fn accept_loss(config: &ServeConfig, data: &DataDir, state: &Applied) -> Result<
     }
 }
 
-fn listen_for_peers(
-    address: SocketAddr,
-    presence: Presence,
-    handler: Arc<dyn PeerHandler>,
-    rt: Arc<dyn Runtime>,
-) -> Result<AbortOnDrop, NodeError> {
+fn listen_for_peers(address: SocketAddr, parts: ListenParts) -> Result<AbortOnDrop, NodeError> {
     let socket = listening(address, rt::listen(address, None))?;
-    let parts = ListenParts {
-        presence,
-        handler,
-        rt,
-    };
     Ok(listen(socket, parts).into())
 }
 
@@ -370,33 +364,15 @@ fn announce_joining(config: &ServeConfig) {
     );
 }
 
-/// Forwards arrive as soon as Raft runs, on its thread; the API comes a moment later, and answers on its own.
+/// Forwarded requests arrive as soon as Raft runs, and the API starts a moment later.
 #[derive(Default)]
-struct LateForwards(OnceLock<(Arc<dyn ForwardHandler>, Arc<dyn Runtime>)>);
-
-impl LateForwards {
-    fn set(&self, handler: Arc<dyn ForwardHandler>, rt: &Arc<dyn Runtime>) {
-        let _set_once = self.0.set((handler, Arc::clone(rt)));
-    }
-}
+struct LateForwards(OnceLock<Forwarded>);
 
 impl ForwardHandler for LateForwards {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
-        let Some((handler, rt)) = self.0.get() else {
-            return Box::pin(std::future::ready(forward::not_yet()));
-        };
-        let (answering, (tx, rx)) = (handler.handle(from, request), oneshot::channel());
-        let answering = Box::pin(async move {
-            let _caller_gone = tx.send(answering.await);
-        });
-        let task = AbortOnDrop::from(rt.spawn("forwarded", answering));
-        Box::pin(async move {
-            let _ends_with_its_caller = task;
-            match rx.await {
-                Ok(answer) => answer,
-                // The process is ending: the closed connection tells the caller that the outcome is unknown.
-                Err(_) => std::future::pending().await,
-            }
-        })
+        match self.0.get() {
+            Some(handler) => handler.handle(from, request),
+            None => Box::pin(std::future::ready(forward::not_yet())),
+        }
     }
 }

@@ -428,15 +428,13 @@ impl<R: NodeRuntime> Forward for RaftNode<R> {
             if request.len() > FORWARD_BYTES_MAX {
                 return Err(ForwardError::TooLarge);
             }
-            let members = shared.status().members;
-            let address = members.voters.get(&to).or(members.learners.get(&to));
-            let Some(address) = address else {
+            let Some(address) = shared.address_of(to) else {
                 return Err(ForwardError::Unreachable(to));
             };
             let bytes = Request::Forward(request).encode();
             let call = shared
                 .transport
-                .call(to, address, Lane::Forward, bytes, deadline);
+                .call(to, &address, Lane::Forward, bytes, deadline);
             let answered = tokio::select! {
                 biased;
                 answered = call => answered,

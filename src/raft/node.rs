@@ -255,6 +255,16 @@ impl<R: NodeRuntime> Shared<R> {
         to_vote(&self.raft.metrics().borrow_watched().vote)
     }
 
+    pub(super) fn address_of(&self, node: u64) -> Option<NodeAddress> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics
+            .membership_config
+            .membership()
+            .get_node(&node)
+            .cloned()
+    }
+
     /// The last entry that is applied.
     pub(super) fn applied(&self) -> Option<Position> {
         let metrics = self.raft.metrics();

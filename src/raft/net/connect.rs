@@ -42,6 +42,7 @@ pub struct TcpTransport {
 struct Shared {
     presence: Presence,
     rt: Arc<dyn Runtime>,
+    forward_rt: Arc<dyn Runtime>,
     links: Mutex<BTreeMap<(u64, Lane, String), Arc<Link>>>,
 }
 
@@ -77,9 +78,20 @@ impl TcpTransport {
     /// For the node that `presence` names; tasks run on `rt`.
     #[must_use]
     pub fn new(presence: Presence, rt: Arc<dyn Runtime>) -> Self {
+        Self::forwarding_on(presence, Arc::clone(&rt), rt)
+    }
+
+    /// [`Self::new`] with the tasks of [`Lane::Forward`] on `forward_rt`, so that a forwarded request stays on the API's threads.
+    #[must_use]
+    pub fn forwarding_on(
+        presence: Presence,
+        rt: Arc<dyn Runtime>,
+        forward_rt: Arc<dyn Runtime>,
+    ) -> Self {
         let shared = Shared {
             presence,
             rt,
+            forward_rt,
             links: Mutex::default(),
         };
         Self {
@@ -172,6 +184,13 @@ async fn is_refused(address: &str) -> bool {
 }
 
 impl Shared {
+    fn runtime(&self, lane: Lane) -> &dyn Runtime {
+        match lane {
+            Lane::Forward => self.forward_rt.as_ref(),
+            _ => self.rt.as_ref(),
+        }
+    }
+
     fn link(&self, to: u64, lane: Lane, address: &str) -> Arc<Link> {
         let mut links = self.links.lock();
         // A node that moved keeps one link: its old address is of no use any more.
@@ -205,7 +224,9 @@ impl Shared {
             let made = shared.connect(&link, &mut state, to, lane, &address).await;
             let _kept_for_the_next_call = tell.send(made);
         };
-        let _ends_in_time = self.rt.spawn("peer handshake", Box::pin(connecting));
+        let _ends_in_time = self
+            .runtime(lane)
+            .spawn("peer handshake", Box::pin(connecting));
         let made = timeout_at(until, told).await.map_err(busy)?;
         made.unwrap_or_else(|_| Err(PeerError::Unreachable("this node is stopping".into())))
     }
@@ -223,7 +244,7 @@ impl Shared {
             made.unwrap_or_else(|_| Err("the handshake with the other node timed out".into()));
         match made {
             Ok(stream) => {
-                let connection = Connection::start(stream, lane, self.rt.as_ref());
+                let connection = Connection::start(stream, lane, self.runtime(lane));
                 link.was_open.store(true, Ordering::Relaxed);
                 state.failures = 0;
                 state.not_before = None;
@@ -276,7 +297,7 @@ impl Connection {
         let writing = rt.spawn(
             "peer requests",
             Box::pin(async move {
-                write_all(writer, frames).await;
+                write_all(writer, frames, lane).await;
                 if let Some(connection) = weak.upgrade() {
                     connection.give_up();
                 }

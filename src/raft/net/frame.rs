@@ -119,7 +119,7 @@ impl Head {
 }
 
 /// Writes queued frames until the queue is closed or the stream breaks; frames that wait together go out together.
-pub(super) async fn write_all<S>(mut stream: S, mut queue: mpsc::Receiver<Frame>)
+pub(super) async fn write_all<S>(mut stream: S, mut queue: mpsc::Receiver<Frame>, lane: Lane)
 where
     S: tokio::io::AsyncWrite + Unpin,
 {
@@ -127,6 +127,12 @@ where
     let mut waiting = Vec::new();
     let mut bytes = Vec::new();
     while queue.recv_many(&mut waiting, WRITES_MAX).await > 0 {
+        if lane == Lane::Forward {
+            // Tokio runs a woken task next. Without this pause, every request would get a system call of its own.
+            tokio::task::yield_now().await;
+            let room = WRITES_MAX - waiting.len();
+            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+        }
         bytes.clear();
         for frame in waiting.drain(..) {
             frame.write(&mut bytes);

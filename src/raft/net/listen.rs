@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::super::transport::{Lane, PeerHandler};
@@ -55,6 +55,8 @@ pub struct ListenParts {
     pub handler: Arc<dyn PeerHandler>,
     /// Where tasks run.
     pub rt: Arc<dyn Runtime>,
+    /// Where forwarded requests are read and handled, so that they never delay a heartbeat.
+    pub forward_rt: Arc<dyn Runtime>,
 }
 
 struct Listener {
@@ -139,7 +141,18 @@ async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: Own
     let met = own.meet(parts.rt.as_ref(), hello.from, hello.from_birth);
     if met.await {
         let room = [kib(kib_max(hello.lane) / 2), Arc::clone(lane)];
-        requests(stream, &hello, parts, &room).await;
+        let rt = match hello.lane {
+            Lane::Forward => &parts.forward_rt,
+            _ => &parts.rt,
+        };
+        let (handler, its_rt) = (Arc::clone(&parts.handler), Arc::clone(rt));
+        let (alive, ended) = oneshot::channel::<()>();
+        let serving = async move {
+            requests(stream, &hello, &*handler, &*its_rt, &room).await;
+            drop(alive);
+        };
+        let _task = AbortOnDrop::from(rt.spawn("peer requests", Box::pin(serving)));
+        let _closed = ended.await;
     }
 }
 
@@ -194,12 +207,19 @@ where
     }
 }
 
-async fn requests(stream: Stream, hello: &Hello, parts: &ListenParts, room: &[Arc<Semaphore>; 2]) {
+async fn requests(
+    stream: Stream,
+    hello: &Hello,
+    handler: &dyn PeerHandler,
+    rt: &dyn Runtime,
+    room: &[Arc<Semaphore>; 2],
+) {
     let (reader, writer) = stream.into_inner();
     let (queue, frames) = mpsc::channel(WRITES_MAX);
-    let writing = parts
-        .rt
-        .spawn("peer answers", Box::pin(write_all(writer, frames)));
+    let writing = rt.spawn(
+        "peer answers",
+        Box::pin(write_all(writer, frames, hello.lane)),
+    );
     let _ends_with_the_connection = AbortOnDrop::from(writing);
     let in_hand = Arc::new(Semaphore::new(calls_max(hello.lane)));
     let calls: Arc<Mutex<BTreeMap<u64, AbortOnDrop>>> = Arc::default();
@@ -216,7 +236,7 @@ async fn requests(stream: Stream, hello: &Hello, parts: &ListenParts, room: &[Ar
                     return;
                 };
                 // Handed over in order of arrival; the answers may overtake each other.
-                let answer = parts.handler.handle(hello.from, hello.lane, frame.body);
+                let answer = handler.handle(hello.from, hello.lane, frame.body);
                 let (queue, registry) = (queue.clone(), Arc::downgrade(&calls));
                 let call = frame.call;
                 let task = async move {
@@ -234,7 +254,7 @@ async fn requests(stream: Stream, hello: &Hello, parts: &ListenParts, room: &[Ar
                     }
                 };
                 let mut registry = calls.lock();
-                let handle = parts.rt.spawn("peer call", Box::pin(task));
+                let handle = rt.spawn("peer call", Box::pin(task));
                 registry.insert(call, handle.into());
                 drop(registry);
             }

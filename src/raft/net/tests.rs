@@ -114,6 +114,7 @@ async fn pair_of(server_cluster: &str, server_id: u64) -> Pair {
         presence: presence(server_cluster, server_id, 2_000, &told),
         handler: Arc::clone(&echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&rt),
+        forward_rt: Arc::clone(&rt),
     };
     let listener = Some(listen(socket, parts).into());
     let transport = TcpTransport::new(presence("c", 1, 1_000, &told), Arc::clone(&rt));
@@ -244,6 +245,7 @@ async fn serve_as(pair: &mut Pair, presence: Presence) {
         presence,
         handler: Arc::clone(&pair.echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&pair.rt),
+        forward_rt: Arc::clone(&pair.rt),
     };
     pair.listener = Some(listen(socket, parts).into());
 }

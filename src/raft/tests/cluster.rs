@@ -236,11 +236,12 @@ async fn node_from_an_old_copy_stops_before_it_takes_part() -> Result<(), Fault>
     let leader = cluster.leader().await?;
     let other = cluster.members.keys().copied().find(|id| *id != leader);
     let other = other.ok_or_else(|| Fault::invariant("no follower"))?;
+    cluster.replicated_to(other).await?;
     cluster.kill(other).await;
     let old = cluster.copy(other)?;
     cluster.restart(other).await?;
     cluster.write(30).await?;
-    cluster.settle().await?;
+    cluster.replicated_to(other).await?;
     cluster.kill(other).await;
 
     let held = old.disk.durable().0;

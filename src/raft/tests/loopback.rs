@@ -196,6 +196,7 @@ impl Cluster {
         let parts = ListenParts {
             presence,
             handler,
+            forward_rt: Arc::clone(&self.rt),
             rt: Arc::clone(&self.rt),
         };
         let running = Running {
@@ -299,6 +300,19 @@ impl Cluster {
             }
         }
         Err(Fault::invariant("writes do not get through"))
+    }
+
+    /// Waits until the leader knows that node `id` has all acknowledged writes. A follower that catches up can apply them earlier.
+    pub(super) async fn replicated_to(&self, id: u64) -> Result<(), Fault> {
+        let wanted = Some(self.acknowledged.load(Ordering::SeqCst));
+        for _ in 0..1_500 {
+            let status = self.node(self.leader().await?)?.status();
+            if status.replicated.get(&id).is_some_and(|at| *at >= wanted) {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Err(Fault::invariant("a node does not catch up"))
     }
 
     /// Waits until every running node has applied all acknowledged writes and all that the leader has committed.
