@@ -220,9 +220,10 @@ impl Api {
     ) -> Result<Reply, Error> {
         let fresh = Freshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
+        // The future of every request is as large as the largest branch here, and is copied several times.
         match route.access {
             Access::Local => self.execute(route, call).await,
-            Access::Read if !waits => self.read(route, call, fresh).await,
+            Access::Read if !waits => Box::pin(self.read(route, call, fresh)).await,
             _ if self.leader.in_office() => {
                 if let Some(index) = fresh.min_index {
                     self.reach(index).await?;
@@ -235,7 +236,7 @@ impl Api {
                 self.execute(route, call).await
             }
             _ if origin == Origin::Peer => Err(self.no_leader()),
-            _ => self.pass_on(&call, waits).await,
+            _ => Box::pin(self.pass_on(&call, waits)).await,
         }
     }
 

@@ -3,6 +3,7 @@
 //! Purpose: the bytes that travel over [`punctual_raft::Forward`], and the side that answers them. Callers: `dispatch`
 //! sends; `raft` calls [`Forwarded`]. Invariant: a forwarded request is never forwarded again.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,8 +49,8 @@ struct RequestMessage {
 #[derive(Serialize, Deserialize)]
 struct ReplyMessage {
     status: u16,
-    content_type: String,
-    headers: Vec<(String, String)>,
+    content_type: Cow<'static, str>,
+    headers: Vec<(Cow<'static, str>, String)>,
     #[serde(with = "serde_bytes")]
     body: Vec<u8>,
 }

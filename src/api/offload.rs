@@ -46,7 +46,7 @@ impl Caller {
     pub fn of(route: &Route, call: &Call) -> Self {
         let mut name = match &call.rights.share {
             Some(share) => share.to_string(),
-            None => format!("{} {}", crate::access::person(call), call.part("tenant")),
+            None => [&crate::access::person(call), " ", call.part("tenant")].concat(),
         };
         // Workers do not wait behind the lists and previews of their own tenant.
         if route.right() == Right::Work {

@@ -2,6 +2,7 @@
 //!
 //! Callers: handlers make them, `server` and `forward` carry them.
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
@@ -25,9 +26,9 @@ pub struct Reply {
     /// HTTP status.
     pub status: u16,
     /// Media type of the body.
-    pub content_type: String,
+    pub content_type: Cow<'static, str>,
     /// Further headers, by lower-case name.
-    pub headers: Vec<(String, String)>,
+    pub headers: Vec<(Cow<'static, str>, String)>,
     pub body: Bytes,
     /// What follows it, for answers that do not fit into memory. Only the node that was asked can give them.
     pub pieces: Option<Pieces>,
@@ -79,10 +80,10 @@ impl Reply {
     }
 
     /// Bytes of some media type.
-    pub fn raw(status: u16, content_type: &str, body: impl Into<Bytes>) -> Self {
+    pub fn raw(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             status,
-            content_type: content_type.to_owned(),
+            content_type: content_type.into(),
             headers: Vec::new(),
             body: body.into(),
             pieces: None,
@@ -91,7 +92,7 @@ impl Reply {
 
     /// A long body.
     #[must_use]
-    pub fn pieces(content_type: &str, pieces: Pieces) -> Self {
+    pub fn pieces(content_type: &'static str, pieces: Pieces) -> Self {
         let total = pieces.total;
         let reply = Self {
             pieces: Some(pieces),
@@ -130,8 +131,8 @@ impl Reply {
 
     /// With one more header.
     #[must_use]
-    pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
-        self.headers.push((name.to_owned(), value.into()));
+    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name.into(), value.into()));
         self
     }
 

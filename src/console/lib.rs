@@ -140,7 +140,7 @@ async fn shown(visitor: &Visitor, recent: &Recent) -> Result<Reply, Refused> {
 }
 
 /// A file that belongs to this version: its address has the version in it.
-fn asset(media: &str, text: &'static str) -> Reply {
+fn asset(media: &'static str, text: &'static str) -> Reply {
     Reply::raw(200, media, text.as_bytes())
         .with("cache-control", "public, max-age=31536000, immutable")
 }

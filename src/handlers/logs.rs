@@ -173,7 +173,7 @@ async fn page(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 fn streamed<F>(
     api: &Arc<Api>,
     call: Call,
-    media: &str,
+    media: &'static str,
     send: impl FnOnce(LogReader, Sink) -> F,
 ) -> Result<Reply, Error>
 where

@@ -186,7 +186,7 @@ async fn openapi(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 /// Nothing from elsewhere is loaded or run.
-fn page(media: &str, text: &'static str) -> Reply {
+fn page(media: &'static str, text: &'static str) -> Reply {
     Reply::raw(200, media, text.as_bytes()).with(
         "content-security-policy",
         "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'",

@@ -51,7 +51,7 @@ use connections::{Connection, Connections, Exchange, Work};
 use deadline::Timed;
 use punctual_api::Api;
 use punctual_api::dispatch::Origin;
-use punctual_api::reply::{Pieces, Reply};
+use punctual_api::reply::{JSON, Pieces, Reply};
 use punctual_api::shares::{PerCaller, Pool, Slot};
 use punctual_base::rt;
 use punctual_validate::problem::{Code, Error};
@@ -365,8 +365,9 @@ async fn answer(
     id: &str,
 ) -> Result<Reply, Error> {
     let began = shared.api.runtime.clock().wall();
-    let credential = reading::check(&shared.api, head)?;
-    let manner = reading::manner(&shared.api, head);
+    let route = shared.api.routes.row(head.method.as_str(), head.uri.path());
+    let credential = reading::check(&shared.api, head, route)?;
+    let manner = reading::manner(&shared.api, head, route);
     let share = shared.api.share_of(credential);
     let share = share.as_ref();
     let bytes = match manner.lists {
@@ -395,7 +396,8 @@ async fn answer(
         let visit = reading::visit(request, head);
         return Ok(pages.answer(Arc::clone(&shared.api), visit).await);
     }
-    let answered = shared.api.answer(request, Origin::Client);
+    // Boxed, because hyper copies the whole future of a request when it begins and again when it ends.
+    let answered = Box::pin(shared.api.answer(request, Origin::Client));
     if !manner.waits {
         return Ok(answered.await);
     }
@@ -409,14 +411,28 @@ async fn answer(
     }
 }
 
+/// The headers that most responses have need no parsing and no allocation.
+fn header_name(name: &str) -> Result<HeaderName, header::InvalidHeaderName> {
+    Ok(match name {
+        "x-request-id" => const { HeaderName::from_static("x-request-id") },
+        "x-log-index" => const { HeaderName::from_static("x-log-index") },
+        "x-outcome" => const { HeaderName::from_static("x-outcome") },
+        other => other.try_into()?,
+    })
+}
+
 fn to_response(reply: Reply, body: Body) -> Response {
     let made = || -> Result<_, axum::http::Error> {
         let mut headers = HeaderMap::with_capacity(reply.headers.len() + 2);
         if !reply.content_type.is_empty() {
-            headers.append(header::CONTENT_TYPE, reply.content_type.try_into()?);
+            let media = match &*reply.content_type {
+                JSON => const { HeaderValue::from_static(JSON) },
+                other => other.try_into()?,
+            };
+            headers.append(header::CONTENT_TYPE, media);
         }
         for (name, value) in reply.headers {
-            headers.append(HeaderName::try_from(name)?, value.try_into()?);
+            headers.append(header_name(&name)?, value.try_into()?);
         }
         headers.append(
             header::X_CONTENT_TYPE_OPTIONS,

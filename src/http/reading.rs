@@ -15,6 +15,7 @@ use punctual_api::access::Credential;
 use punctual_api::call::{HEADERS, Request};
 use punctual_api::pages::Visit;
 use punctual_api::reply::Reply;
+use punctual_api::routes::Route;
 use punctual_api::{Api, ApiConfig};
 use punctual_base::time::Timestamp;
 use punctual_validate::problem::{Code, Error, LimitMet};
@@ -33,11 +34,10 @@ pub(super) fn request_id(api: &Api, head: &Parts) -> String {
         |text: &&str| (1..=128).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
     match given.filter(usable) {
         Some(text) => text.to_owned(),
-        None => format!(
-            "{:016x}{:016x}",
-            api.runtime.random_u64(),
-            api.runtime.random_u64()
-        ),
+        None => {
+            let halves = [api.runtime.random_u64(), api.runtime.random_u64()].map(u128::from);
+            format!("{:032x}", halves[0] << 64 | halves[1])
+        }
     }
 }
 
@@ -55,15 +55,14 @@ pub(super) struct Manner {
 }
 
 /// The manner of a call. What cannot be read is refused later.
-pub(super) fn manner(api: &Api, head: &Parts) -> Manner {
-    let path = head.uri.path();
-    if api.pages_at(path).is_some() {
+pub(super) fn manner(api: &Api, head: &Parts, route: Option<&Route>) -> Manner {
+    if api.pages_at(head.uri.path()).is_some() {
         return Manner {
             lists: true,
             ..Manner::default()
         };
     }
-    let Some(route) = api.routes.row(head.method.as_str(), path) else {
+    let Some(route) = route else {
         return Manner::default();
     };
     let query = parse_query(head.uri.query().unwrap_or_default()).unwrap_or_default();
@@ -96,7 +95,7 @@ fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
 ///
 /// # Errors
 /// `auth_not_configured`, `unauthenticated`, `origin_refused`, `malformed_request`, `not_implemented`, `unsupported_media_type`, `body_too_large`.
-pub(super) fn check(api: &Api, head: &Parts) -> Result<Credential, Error> {
+pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Credential, Error> {
     match single(head, "transfer-encoding")? {
         None => {}
         Some(coding) if coding.eq_ignore_ascii_case("chunked") => {}
@@ -106,7 +105,6 @@ pub(super) fn check(api: &Api, head: &Parts) -> Result<Credential, Error> {
         }
     }
     check_caller(api, head)?;
-    let route = api.routes.row(head.method.as_str(), head.uri.path());
     let credential = api.greet(route, single(head, "authorization")?)?;
     if single(head, "content-encoding")?.is_some_and(|c| !c.eq_ignore_ascii_case("identity")) {
         return Err(Error::new(
@@ -372,7 +370,12 @@ mod tests {
                 .method(method)
                 .uri(&target);
             let (head, ()) = head.body(()).unwrap().into_parts();
-            assert_eq!(manner(&node.api, &head).waits, waits, "{method} {target}");
+            let route = node.api.routes.row(method, head.uri.path());
+            assert_eq!(
+                manner(&node.api, &head, route).waits,
+                waits,
+                "{method} {target}"
+            );
         }
     }
 

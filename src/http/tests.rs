@@ -1,5 +1,6 @@
 //! Real connections over loopback.
 
+mod allocations;
 mod hostile;
 mod secured;
 

@@ -303,7 +303,11 @@ impl Transport for InProcess {
             let reply = self.0.answer(asked, Origin::Node).await;
             Ok(Response {
                 status: reply.status,
-                headers: reply.headers,
+                headers: reply
+                    .headers
+                    .into_iter()
+                    .map(|(name, value)| (name.into_owned(), value))
+                    .collect(),
                 body: reply.body.to_vec(),
             })
         })

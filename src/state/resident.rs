@@ -353,9 +353,9 @@ impl Resident {
 
     /// Live leases on executions of this id, over tenants (almost always none or one).
     pub fn leases_on<'a>(&'a self, id: &'a ExecutionId) -> impl Iterator<Item = &'a Lease> {
-        let from = (id.clone(), TenantNo(0));
-        let to = (id.clone(), TenantNo(u32::MAX));
-        self.leases.range(from..=to).map(|(_, lease)| lease)
+        // An upper bound would be a second search of the tree.
+        let from = self.leases.range((id.clone(), TenantNo(0))..);
+        from.map_while(move |(key, lease)| (key.0 == *id).then_some(lease))
     }
 
     /// Log time at which something ends `lease` by itself.

@@ -62,10 +62,13 @@ impl Rights {
     /// worker, and without them the answer is `unknown` anyway.
     #[must_use]
     pub fn reaches_named(&self, resident: &Resident, item: &LeaseRef) -> bool {
+        if self.is_whole() {
+            return true;
+        }
         // Another tenant may run an execution with the same id.
         let live = resident.leases_on(&item.execution);
         let mut meant = live.filter(|lease| lease.fencing_token == item.fencing_token);
-        self.is_whole() || meant.all(|lease| self.reaches_lease(resident, lease))
+        meant.all(|lease| self.reaches_lease(resident, lease))
     }
 
     /// The owner of the workers that use this token.

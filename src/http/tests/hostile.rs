@@ -238,7 +238,8 @@ async fn health_and_renewals_are_answered_when_all_places_are_taken() {
     ] {
         let head = axum::extract::Request::builder().method(method).uri(path);
         let (head, ()) = head.body(()).unwrap().into_parts();
-        let manner = reading::manner(&node.api, &head);
+        let route = node.api.routes.row(head.method.as_str(), head.uri.path());
+        let manner = reading::manner(&node.api, &head, route);
         assert_eq!(shared.place(manner, None).is_ok(), is_answered, "{path}");
     }
 }

@@ -31,7 +31,11 @@ impl Apply for PutSchedule {
     }
 
     fn reads(&self, rows: &mut Rows<'_>) {
-        rows.schedule(self.tenant(rows.state), &self.id);
+        match (self.tenant(rows.state), self.seen) {
+            // A new schedule has no status to read.
+            (Some(tenant), None) => rows.add(Family::Live, keys::schedule(tenant, &self.id)),
+            (tenant, _) => rows.schedule(tenant, &self.id),
+        }
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
