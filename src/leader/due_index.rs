@@ -32,6 +32,9 @@ const TENANT_MAX: usize = 50_000;
 const TENANT_MIN: usize = 500;
 /// Entries over all tenants that the bound for each aims at.
 const TOTAL_MAX: usize = 1_000_000;
+/// While memory holds fewer entries than this, a tenant may exceed its share. Reading a burst in small parts is slow, because
+/// each read begins at the burst's time and walks over the deletes of all that has fired.
+const SPARE_BELOW: usize = TOTAL_MAX / 4;
 
 /// Spills looked at in one step.
 const SPILLS_STEP: usize = 16;
@@ -87,7 +90,8 @@ impl DueIndex {
     #[must_use]
     pub fn tenant_max(&self) -> usize {
         let fair = TOTAL_MAX / self.tenants.len().max(1);
-        self.tenant_max.min(fair.max(TENANT_MIN))
+        let spare = SPARE_BELOW.saturating_sub(self.len);
+        self.tenant_max.min(fair.max(spare).max(TENANT_MIN))
     }
 
     /// Entries in memory.

@@ -257,3 +257,15 @@ fn a_hundred_thousand_entries_of_one_tenant_are_held_in_bounded_memory() {
     }
     assert_eq!(bench.handed.len(), 20_001);
 }
+
+#[test]
+fn many_quiet_tenants_do_not_keep_a_burst_out_of_memory() {
+    let mut index = DueIndex::new(t0(), [t0(); Level::ALL.len()], crate::wheel::TICK);
+    index.begin_fill(t0());
+    let due_at = t0().plus(Millis::minutes(1));
+    (2..1_002).for_each(|tenant| index.arm(entry(t0(), due_at, tenant, 0)));
+    (0..5_000).for_each(|id| index.arm(entry(t0(), due_at, 1, id)));
+    assert_eq!((index.len(), index.spill_count()), (6_000, 0));
+    index.len = SPARE_BELOW;
+    assert_eq!(index.tenant_max(), TOTAL_MAX / 1_001);
+}
