@@ -127,7 +127,7 @@ impl Environment {
         config: &mut ServeConfig,
         is_set: impl Fn(&str) -> bool,
     ) -> Sources {
-        let Some(limit) = self.memory_limit else {
+        let Some(limit) = config.memory_limit.or(self.memory_limit) else {
             return Sources::new();
         };
         let mut sources = Sources::new();

@@ -65,6 +65,8 @@ pub struct ServeConfig {
     pub data_dir: PathBuf,
     /// Free bytes on that disk below which a leader takes no new work; `None`: by the size of the disk.
     pub disk_reserve: Option<u64>,
+    /// Bytes of memory from which the defaults of caches and buffers follow; `None`: the container's limit, if there is one.
+    pub memory_limit: Option<u64>,
     /// Where the API listens.
     pub listen: SocketAddr,
     /// URL under which clients and the other nodes reach this node's API; derived from `listen` when absent.
@@ -283,6 +285,7 @@ impl Default for ServeConfig {
             cluster_name: "punctual".into(),
             data_dir: PathBuf::from("./punctual-data"),
             disk_reserve: None,
+            memory_limit: None,
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DEFAULT_PORT),
             api_url: None,
             console_url: None,
@@ -316,7 +319,7 @@ impl Default for ServeConfig {
                 log_tail_bytes: 1 << 30,
             },
             store: StoreConfig {
-                cache_bytes: 256 << 20,
+                cache_bytes: 128 << 20,
                 write_buffer_bytes: 64 << 20,
             },
             bounds: BoundsConfig {

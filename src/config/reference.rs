@@ -79,8 +79,6 @@ pub(super) fn page() -> String {
          Every key has a variable: `raft.heartbeat` is `PUNCTUAL_RAFT_HEARTBEAT`. Variables override the file, and flags override\n\
          both. With `PUNCTUAL_DATA_DIR` set, no file is needed. Text needs no quotes, lists may be comma-separated, and an empty\n\
          variable is ignored. `PUNCTUAL_PEERS` is a TOML list: `[{id = 1, peer_addr = \"a:7170\", api_url = \"http://a:7070\"}]`.\n\n\
-         Under a cgroup memory limit, `store.cache_bytes` defaults to a quarter of the limit. The defaults of\n\
-         `store.write_buffer_bytes`, `bounds.connections_max` and `bounds.waiting_claims_max` shrink to fit.\n\n\
          ## General\n",
     );
     let mut section = "";

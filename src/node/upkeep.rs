@@ -2,7 +2,7 @@
 //!
 //! Purpose: flush the state store by age and by work done, so that a restart replays little and the log can be purged;
 //! drop whole files below flushed watermarks; read for digests. Callers: `node` starts it on every node.
-//! Bounds: at most [`FLUSH_AFTER`] or [`FLUSH_COMMANDS`] commands are replayed after a crash (the store itself flushes
+//! Bounds: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash (the store itself flushes
 //! when its memory budget is full).
 
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use punctual_state::replica::Replica;
 
 /// Age of unflushed work at which it is flushed.
 pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
-/// Unflushed commands at which they are flushed.
-pub(super) const FLUSH_COMMANDS: u64 = 200_000;
+/// Amount of unflushed work at which it is flushed. A batch of a hundred leases counts as a hundred.
+pub(super) const FLUSH_WEIGHT: u64 = 120_000;
 /// How often files below watermarks are looked for.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -41,9 +41,9 @@ pub(super) fn keep(
         let mut discarded_at = Instant::now();
         loop {
             sleep(LOOK_EVERY).await;
-            let waiting = replica.unflushed_commands();
+            let waiting = replica.unflushed_weight();
             let due = flushed_at.elapsed() >= FLUSH_AFTER && waiting > 0;
-            if due || waiting >= FLUSH_COMMANDS {
+            if due || waiting >= FLUSH_WEIGHT {
                 let store = Arc::clone(&replica);
                 let flushed = blocking(rt.as_ref(), move || store.flush().map(drop)).await;
                 report(flushed, &on_fault);

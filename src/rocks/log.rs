@@ -110,7 +110,7 @@ impl RocksLog {
         Self::open_sized(data_dir, crate::RocksMemory::FILE_BYTES)
     }
 
-    /// [`Self::open`] with a write buffer and table files of `file_bytes`.
+    /// [`Self::open`] with a write buffer and table files of at most `file_bytes`.
     ///
     /// # Errors
     /// As [`Self::open`].

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use crate::apply::apply_batch;
+use crate::apply::{apply_batch, weight};
 use crate::digest::{Digest, Digests};
 use crate::held::Held;
 use crate::machine::{Applied, EntryAnswer, Machine};
@@ -66,7 +66,7 @@ pub struct Replica {
     durable: AtomicU64,
     /// Whether any queue has defaults: without one a submission need not wait for apply to learn that.
     has_defaults: AtomicBool,
-    unflushed_commands: AtomicU64,
+    unflushed_weight: AtomicU64,
     /// The log time of the last applied entry, for readers that must not wait for apply.
     applied_time: AtomicI64,
     /// Whoever runs the node calls [`Digests::step`].
@@ -88,7 +88,7 @@ impl Replica {
             resident: RwLock::new(resident),
             sink: RwLock::new(Arc::new(NoEffects)),
             durable: AtomicU64::new(durable),
-            unflushed_commands: AtomicU64::new(0),
+            unflushed_weight: AtomicU64::new(0),
             digests: Digests::default(),
         })
     }
@@ -150,10 +150,10 @@ impl Replica {
             .clone()
     }
 
-    /// Commands applied since the last flush.
+    /// The [`weight`] of the commands applied since the last flush.
     #[must_use]
-    pub fn unflushed_commands(&self) -> u64 {
-        self.unflushed_commands.load(Ordering::Relaxed)
+    pub fn unflushed_weight(&self) -> u64 {
+        self.unflushed_weight.load(Ordering::Relaxed)
     }
 
     /// The store, for figures and file clean-up.
@@ -204,8 +204,9 @@ impl Replica {
         self.publish(&resident);
         let token = token_of(&resident);
         drop(resident);
-        let count = width::to_u64(batch.commands.len());
-        self.unflushed_commands.fetch_add(count, Ordering::Relaxed);
+        let weights = batch.commands.iter().map(|it| weight(&it.command).max(1));
+        self.unflushed_weight
+            .fetch_add(width::to_u64(weights.sum()), Ordering::Relaxed);
         if !applied.effects.is_empty() {
             let sink = Arc::clone(&*self.sink.read());
             sink.deliver(position, applied.effects);
@@ -277,7 +278,7 @@ impl Machine for Replica {
 
     fn flush(&self) -> Result<u64, Fault> {
         let index = self.resident().applied.position.map_or(0, |p| p.index);
-        self.unflushed_commands.store(0, Ordering::Relaxed);
+        self.unflushed_weight.store(0, Ordering::Relaxed);
         if !planted("purge_before_flush") {
             self.store.flush()?;
         }

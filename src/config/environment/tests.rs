@@ -152,4 +152,6 @@ fn memory_defaults_follow_the_limit_and_explicit_values_stay() {
     assert_eq!(loaded.config.store.cache_bytes, 256 * MIB);
     let source = setting(&loaded, "store.write_buffer_bytes").1;
     assert_eq!(source, "memory limit of 256 MiB");
+    let loaded = within(8_192, "memory_limit = \"1GiB\"");
+    assert_eq!(loaded.config.store.cache_bytes, 256 * MIB);
 }

@@ -164,7 +164,7 @@ pub(super) const KEYS: &[Key] = &[
         )
     },
     Key {
-        default: "\"256MiB\"",
+        default: "\"128MiB\"",
         range: "8MiB to 256GiB",
         set: |c, v| bytes(v, 8 << 20, 256 << 30).map(|n| c.store.cache_bytes = n),
         get: |c| size_of(c.store.cache_bytes),

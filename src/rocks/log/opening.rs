@@ -24,6 +24,7 @@ use punctual_store::log::witness::{Loss, Witness};
 
 /// Entries checked at every start, besides those that apply will read anyway.
 const CHECKED_MAX: usize = 4_096;
+const WRITE_BUFFER_BYTES: usize = 16 * 1024 * 1024;
 
 fn database_options(file_bytes: usize) -> Options {
     let mut options = Options::default();
@@ -32,7 +33,7 @@ fn database_options(file_bytes: usize) -> Options {
     options.set_max_background_jobs(2);
     options.set_max_open_files(RocksLog::OPEN_FILES.into());
     options.set_bytes_per_sync(1 << 20);
-    options.set_max_total_wal_size(4 * file_bytes as u64);
+    options.set_max_total_wal_size(4 * file_bytes.min(WRITE_BUFFER_BYTES) as u64);
     options.set_keep_log_file_num(4);
     // The default mode stops silently at the first damaged record; this one accepts only a short or zeroed last record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -43,6 +44,8 @@ fn database_options(file_bytes: usize) -> Options {
 fn entries_options(file_bytes: usize) -> Options {
     let mut options = Options::default();
     size_files(&mut options, file_bytes);
+    // Entries are read from memory through the tail, so a larger buffer would only take memory and slow down a restart.
+    options.set_write_buffer_size(file_bytes.min(WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
     // Entries are written once, read rarely and purged in whole files: compaction would be work for nothing.
