@@ -103,6 +103,14 @@ impl Api {
         self
     }
 
+    /// The same, beginning with node `node`, modulo the number of nodes.
+    #[must_use]
+    pub fn starting_at(mut self, node: usize) -> Self {
+        let first = node % self.urls.len().max(1);
+        self.urls.rotate_left(first);
+        self
+    }
+
     /// One call to node `node` (position in the list); `Err` when no answer came (its fate is unknown).
     ///
     /// # Errors

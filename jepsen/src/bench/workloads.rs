@@ -89,7 +89,8 @@ pub async fn create_and_drain(
     let meter = Meter::start(cluster);
     let caller = api.clone();
     spread(count, 64, move |i| {
-        let api = caller.clone();
+        // Over all nodes, as behind a load balancer. Otherwise the result would depend on which node was elected.
+        let api = caller.clone().starting_at(i);
         async move {
             let body = item("w1-single", i, None);
             post(&api, "/v1/tenants/default/executions", &body)
@@ -146,7 +147,7 @@ pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, 
                 "/v1/tenants/default/executions",
                 [("prefer", "return=minimal")],
             );
-            let answer = api.at_with(0, reqwest::Method::POST, path, Some(&body), &prefer);
+            let answer = api.at_with(i, reqwest::Method::POST, path, Some(&body), &prefer);
             answer.await?.success().map(drop)
         }
     })

@@ -17,7 +17,7 @@ use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 
-/// Added to each node's configuration; everything else is the default.
+/// Added to each node's configuration, except in the mission; everything else is the default.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
 
 /// Measures a punctual release build on this machine.
@@ -120,7 +120,7 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
         nodes: options.nodes,
         version: version(),
         config: format!(
-            "{} store.cache_bytes = 64MiB, else defaults; payload 100 bytes",
+            "{} store.cache_bytes = 64MiB except in mission, else defaults; payload 100 bytes",
             options.settings
         )
         .trim()
@@ -225,7 +225,7 @@ async fn measure_mission(
     let usual = if is_single { 50_000_000 } else { 5_000_000 };
     let schedules = options.resting.unwrap_or(usual / scale);
     let population = Population::new(schedules, options.burst / scale, options.minutes)?;
-    let mut cluster = Cluster::start(options.nodes, &options.node_settings()).await?;
+    let mut cluster = Cluster::start(options.nodes, &options.settings).await?;
     let (name, figures) = mission::run(&mut cluster, population, options.keep.as_deref()).await?;
     print((name, figures.clone()));
     if is_single {
