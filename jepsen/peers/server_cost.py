@@ -133,15 +133,18 @@ def measure_punctual(rows: list[Row], binary: str) -> dict[Row, float]:
     with tempfile.TemporaryDirectory(dir=DISK) as directory:
         environment = {**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": directory}
         with started(command, environment, ".", stdout=subprocess.PIPE) as bench:
-            output, _ = bench.communicate()
-            if bench.returncode != 0:
-                raise RuntimeError(f"bench {rows[0].arguments} failed")
-    results: list[dict[str, Any]] = [json.loads(line) for line in output.splitlines()]
-    figures = {}
-    for row in rows:
-        result = next(result for result in results if row.result in result["workload"])
-        figures[row] = result["lateness_ms"]["p99"] if row.peer.endswith("burst") else result["server_cpu_us_per_item"]
-    return figures
+            figures: dict[Row, float] = {}
+            for line in bench.stdout or ():
+                result: dict[str, Any] = json.loads(line)
+                for row in rows:
+                    if row.result in result["workload"]:
+                        is_burst = row.peer.endswith("burst")
+                        value = result["lateness_ms"]["p99"] if is_burst else result["server_cpu_us_per_item"]
+                        figures.setdefault(row, value)
+                # The rest of the workload can take minutes, and no row needs it.
+                if len(figures) == len(rows):
+                    return figures
+            raise RuntimeError(f"bench {rows[0].arguments} failed")
 
 
 def measure_pairs(rows: list[Row], options: argparse.Namespace, peer_first: bool) -> dict[Row, tuple[float, float]]:
