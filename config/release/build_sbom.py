@@ -29,7 +29,7 @@ def crates() -> list[Component]:
     locked = re.findall(r'name = "(.+)"\nversion = "(.+)"\nsource = .+\nchecksum = "(.+)"', lock)
     checksums = {(name, version): checksum for name, version, checksum in locked}
     options = ["--locked", "--package", "punctual", "--edges", "normal,no-proc-macro", "--prefix", "none", "--color", "never"]
-    tree = output("cargo", "tree", *options, "--format", "{p}|{l}|")
+    tree = output("cargo", "tree", *options, "--features", "jemalloc", "--format", "{p}|{l}|")
     found = []
     for name, version, licence in sorted(set(re.findall(r"(?m)^(\S+) v([^\s|]+)[^|]*\|([^|]*)\|", tree))):
         # Punctual's own crates have no checksum.

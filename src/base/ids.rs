@@ -7,9 +7,9 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::limits::{self, Bound};
 
@@ -20,16 +20,13 @@ pub struct InvalidName(pub String);
 
 /// The order of `str`. Names are the keys of most maps, and so short that calling `memcmp` costs more than comparing them.
 #[inline]
-fn compare(mut a: &[u8], mut b: &[u8]) -> Ordering {
-    while let (Some((x, a_rest)), Some((y, b_rest))) =
-        (a.split_first_chunk(), b.split_first_chunk())
-    {
-        if x != y {
-            return u64::from_be_bytes(*x).cmp(&u64::from_be_bytes(*y));
-        }
-        (a, b) = (a_rest, b_rest);
-    }
-    a.iter().cmp(b)
+fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    let (Some(x), Some(y)) = (a.first_chunk(), b.first_chunk()) else {
+        return a.iter().cmp(b);
+    };
+    // Two generated ids nearly always differ in these 16 bytes.
+    let head = u128::from_be_bytes(*x).cmp(&u128::from_be_bytes(*y));
+    head.then_with(|| a.cmp(b))
 }
 
 macro_rules! name_type {
@@ -37,7 +34,7 @@ macro_rules! name_type {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
-        pub struct $name(Arc<str>);
+        pub struct $name(SmolStr);
 
         impl $name {
             /// Checks the alphabet and the length.
@@ -46,7 +43,7 @@ macro_rules! name_type {
             /// [`InvalidName`] that says what is wrong.
             pub fn new(text: &str) -> Result<Self, InvalidName> {
                 $check(text)?;
-                Ok(Self(Arc::from(text)))
+                Ok(Self(SmolStr::new(text)))
             }
 
             /// The text.
@@ -140,7 +137,7 @@ impl TenantId {
     /// The tenant that always exists.
     #[must_use]
     pub fn default_tenant() -> Self {
-        Self(Arc::from("default"))
+        Self(SmolStr::new("default"))
     }
 }
 
@@ -154,7 +151,7 @@ impl TokenId {
         check_chars(text, "letters, digits and ASCII punctuation", |c| {
             c.is_ascii_graphic() || c.is_alphanumeric()
         })?;
-        let id = Self(Arc::from(text));
+        let id = Self(SmolStr::new(text));
         match id.is_identity() {
             true => Ok(id),
             false => Err(InvalidName("must contain '@' or ':'".into())),
@@ -164,7 +161,7 @@ impl TokenId {
     /// The name of one session of this identity.
     #[must_use]
     pub fn session(&self, number: u64) -> Self {
-        Self(Arc::from(format!("{self}.{number:08x}")))
+        Self(SmolStr::new(format!("{self}.{number:08x}")))
     }
 
     /// Whether it names an identity from single sign-on, or one of its sessions.
@@ -178,7 +175,7 @@ impl QueueId {
     /// The queue that always exists.
     #[must_use]
     pub fn default_queue() -> Self {
-        Self(Arc::from("default"))
+        Self(SmolStr::new("default"))
     }
 }
 
@@ -374,7 +371,7 @@ impl ExecutionId {
             let digit = (bits >> (place * 5)) as usize & 31;
             text.push(char::from(DIGITS.get(digit).copied().unwrap_or(b'0')));
         }
-        Self(Arc::from(text))
+        Self(SmolStr::new(text))
     }
 
     /// The tenant in a minted id; `None` when the text cannot be one. A caller-chosen id may look minted: whoever

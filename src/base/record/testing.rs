@@ -287,6 +287,10 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
         visitor.visit_bool(self.draw() & 1 == 1)
     }
 
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_string(visitor)
+    }
+
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let count = self.count() * 3;
         let text = (0..count).map(|_| ['a', 'ü', '7'][(self.draw() % 3) as usize]);
@@ -389,6 +393,6 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     }
 
     serde::forward_to_deserialize_any! {
-        f32 f64 char str bytes unit unit_struct identifier ignored_any
+        f32 f64 char bytes unit unit_struct identifier ignored_any
     }
 }
