@@ -4,17 +4,37 @@ use std::time::Duration;
 
 use reqwest::header::HeaderMap;
 use reqwest::{Client, Method, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cluster::TOKEN;
 
 /// An answer: status and JSON body (`Null` when there is none).
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Answer<B = Value> {
     /// HTTP status.
     pub status: StatusCode,
     pub headers: HeaderMap,
-    pub body: Value,
+    pub body: B,
+}
+
+impl Answer<Vec<u8>> {
+    fn describe(&self) -> String {
+        format!("{}: {}", self.status, String::from_utf8_lossy(&self.body))
+    }
+
+    fn parsed(self) -> Answer {
+        // `parse` is compiled with the library, so it is fast in every profile.
+        let body = str::from_utf8(&self.body)
+            .ok()
+            .and_then(|text| text.parse().ok());
+        Answer {
+            status: self.status,
+            headers: self.headers,
+            body: body.unwrap_or(Value::Null),
+        }
+    }
 }
 
 impl Answer {
@@ -158,6 +178,17 @@ impl Api {
         headers: &[(&str, &str)],
         timeout: Duration,
     ) -> reqwest::Result<Answer> {
+        let sent = self.send_unparsed((method, url), body, headers, timeout);
+        sent.await.map(Answer::parsed)
+    }
+
+    async fn send_unparsed(
+        &self,
+        (method, url): (Method, String),
+        body: Option<&impl Serialize>,
+        headers: &[(&str, &str)],
+        timeout: Duration,
+    ) -> reqwest::Result<Answer<Vec<u8>>> {
         let mut request = self.client.request(method, url).timeout(timeout);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
@@ -170,15 +201,11 @@ impl Api {
         }
         let response = request.send().await?;
         let (status, headers) = (response.status(), response.headers().clone());
-        let bytes = response.bytes().await?;
-        // `parse` is compiled with the library, so it is fast in every profile.
-        let body = str::from_utf8(&bytes)
-            .ok()
-            .and_then(|text| text.parse().ok());
+        let body = response.bytes().await?.into();
         Ok(Answer {
             status,
             headers,
-            body: body.unwrap_or(Value::Null),
+            body,
         })
     }
 
@@ -193,20 +220,50 @@ impl Api {
         body: Option<&Value>,
         deadline: Duration,
     ) -> Result<Answer, String> {
+        let sent = self.retry_unparsed(method, path, body, deadline);
+        sent.await.map(Answer::parsed)
+    }
+
+    /// A POST with [`Self::retry`]. Typed bodies take much less CPU time, which a benchmark's client shares with the server.
+    ///
+    /// # Errors
+    /// As [`Self::retry`], and a response that is not a successful `T`.
+    pub async fn post_typed<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        deadline: Duration,
+    ) -> Result<T, String> {
+        let answer = self
+            .retry_unparsed(Method::POST, path, Some(body), deadline)
+            .await?;
+        if !answer.status.is_success() {
+            return Err(answer.describe());
+        }
+        serde_json::from_slice(&answer.body).map_err(|e| format!("{e} in {}", answer.describe()))
+    }
+
+    async fn retry_unparsed(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&impl Serialize>,
+        deadline: Duration,
+    ) -> Result<Answer<Vec<u8>>, String> {
         let end = tokio::time::Instant::now() + deadline;
-        let mut node = 0;
-        loop {
-            let last = match self.at(node, method.clone(), path, body).await {
+        for base in self.urls.iter().cycle() {
+            let target = (method.clone(), format!("{base}{path}"));
+            let last = match self.send_unparsed(target, body, &[], self.patience).await {
                 Ok(answer) if !matches!(answer.status.as_u16(), 429 | 503) => return Ok(answer),
-                Ok(answer) => format!("{}: {}", answer.status, answer.body),
-                Err(error) => error,
+                Ok(answer) => answer.describe(),
+                Err(error) => format!("{base}{path}: {error}"),
             };
             if tokio::time::Instant::now() > end {
                 return Err(format!("no answer within {deadline:?}; last: {last}"));
             }
-            node += 1;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+        Err("no node to talk to".into())
     }
 
     /// GET from the first node.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::bench::load::post;
 use crate::http::Api;
+
+const RETRY_FOR: Duration = Duration::from_secs(60);
 
 /// How workers drain a queue.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +48,56 @@ pub(super) enum Goal {
     Completed(usize),
     /// After `count` executions that were due `within` two RFC 3339 times. Others are completed, but not measured.
     Due { count: usize, within: Range<String> },
+}
+
+#[derive(Serialize)]
+struct Claim<'a> {
+    worker_id: &'a str,
+    request_id: String,
+    lease_ms: u64,
+    max: usize,
+    wait_ms: u64,
+    reports: Vec<Report>,
+}
+
+#[derive(Serialize)]
+struct Reports<'a> {
+    worker_id: &'a str,
+    leases: Vec<Report>,
+}
+
+#[derive(Serialize)]
+struct Report {
+    action: &'static str,
+    execution_id: String,
+    attempt: u32,
+    fencing_token: u64,
+    result: (),
+}
+
+/// The response to a [`Claim`] or to [`Reports`].
+#[derive(Deserialize)]
+struct Response {
+    #[serde(default)]
+    leases: Vec<Lease>,
+    #[serde(alias = "results")]
+    reports: Vec<ReportResult>,
+}
+
+#[derive(Deserialize)]
+struct Lease {
+    execution_id: String,
+    attempt: u32,
+    fencing_token: u64,
+    tenant: String,
+    due_at: String,
+    lateness_ms: u64,
+}
+
+#[derive(Deserialize)]
+struct ReportResult {
+    status: String,
+    reason: Option<String>,
 }
 
 struct Shared {
@@ -115,7 +166,7 @@ async fn work(shared: Arc<Shared>, number: usize) -> Result<(), String> {
     // Drains may run side by side, and a request id names a claim of its worker.
     let worker = format!("{}-{number}", shared.queue);
     let path = format!("/v1/queues/{}/leases:claim", shared.queue);
-    let mut reports: Vec<Value> = Vec::new();
+    let mut reports: Vec<Report> = Vec::new();
     let mut call = 0_u64;
     loop {
         let finished = shared.stop.load(Ordering::Relaxed);
@@ -123,51 +174,48 @@ async fn work(shared: Arc<Shared>, number: usize) -> Result<(), String> {
             return Ok(());
         }
         call += 1;
-        let body = json!({
-            "worker_id": worker, "request_id": format!("{worker}-{call}"), "lease_ms": 60_000,
-            "max": if finished { 1 } else { shared.shape.max },
-            "wait_ms": if finished || !reports.is_empty() { 0 } else { 500 },
-            "reports": std::mem::take(&mut reports),
-        });
-        let sent = body
-            .get("reports")
-            .and_then(Value::as_array)
-            .map_or(0, Vec::len);
-        let answer = post(&shared.api, &path, &body).await?;
-        count_ok(&shared, answer.get("reports"), sent)?;
-        let leases = answer
-            .get("leases")
-            .and_then(Value::as_array)
-            .cloned()
-            .unwrap_or_default();
-        note(&shared, &leases).await;
-        let items: Vec<Value> = leases.iter().map(report_of).collect();
-        if shared.shape.reports_inside {
-            reports = items;
-        } else if !items.is_empty() {
-            let sent = items.len();
-            let body = json!({"worker_id": worker, "leases": items});
-            let answer = post(&shared.api, "/v1/leases:report", &body).await?;
-            count_ok(&shared, answer.get("results"), sent)?;
+        let claim = Claim {
+            worker_id: &worker,
+            request_id: format!("{worker}-{call}"),
+            lease_ms: 60_000,
+            max: if finished { 1 } else { shared.shape.max },
+            wait_ms: if finished || !reports.is_empty() {
+                0
+            } else {
+                500
+            },
+            reports: std::mem::take(&mut reports),
+        };
+        let response: Response = shared.api.post_typed(&path, &claim, RETRY_FOR).await?;
+        count_ok(&shared, &response, claim.reports.len())?;
+        note(&shared, &response.leases).await;
+        reports = response.leases.into_iter().map(report_of).collect();
+        if !shared.shape.reports_inside && !reports.is_empty() {
+            let body = Reports {
+                worker_id: &worker,
+                leases: std::mem::take(&mut reports),
+            };
+            let sent = shared.api.post_typed("/v1/leases:report", &body, RETRY_FOR);
+            count_ok(&shared, &sent.await?, body.leases.len())?;
         }
     }
 }
 
-fn report_of(lease: &Value) -> Value {
-    json!({
-        "action": "complete", "execution_id": lease["execution_id"], "attempt": lease["attempt"],
-        "fencing_token": lease["fencing_token"], "result": null,
-    })
+fn report_of(lease: Lease) -> Report {
+    Report {
+        action: "complete",
+        execution_id: lease.execution_id,
+        attempt: lease.attempt,
+        fencing_token: lease.fencing_token,
+        result: (),
+    }
 }
 
-fn count_ok(shared: &Shared, results: Option<&Value>, sent: usize) -> Result<(), String> {
-    let results = results
-        .and_then(Value::as_array)
-        .cloned()
-        .unwrap_or_default();
-    let ok = results.iter().filter(|r| r["status"] == "ok").count();
+fn count_ok(shared: &Shared, response: &Response, sent: usize) -> Result<(), String> {
+    let ok = response.reports.iter().filter(|r| r.status == "ok").count();
     if ok != sent {
-        return Err(format!("{ok} of {sent} reports accepted: {results:?}"));
+        let reasons: Vec<_> = response.reports.iter().flat_map(|r| &r.reason).collect();
+        return Err(format!("{ok} of {sent} reports accepted: {reasons:?}"));
     }
     let done = shared.done.fetch_add(ok, Ordering::Relaxed) + ok;
     if matches!(shared.goal, Goal::Completed(count) if done >= count) {
@@ -176,26 +224,21 @@ fn count_ok(shared: &Shared, results: Option<&Value>, sent: usize) -> Result<(),
     Ok(())
 }
 
-async fn note(shared: &Shared, leases: &[Value]) {
+async fn note(shared: &Shared, leases: &[Lease]) {
     if leases.is_empty() {
         return;
     }
     let mut guard = shared.seen.lock().await;
     for lease in leases {
-        let due = lease["due_at"].as_str().unwrap_or_default();
-        if matches!(&shared.goal, Goal::Due { within, .. } if !within.contains(&due.to_owned())) {
+        let (due, late) = (&lease.due_at, lease.lateness_ms);
+        if matches!(&shared.goal, Goal::Due { within, .. } if !within.contains(due)) {
             continue;
         }
-        let id = lease["execution_id"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned();
-        let late = lease["lateness_ms"].as_u64().unwrap_or(0);
         let minute = due.chars().take(16).collect();
-        if !guard.1.insert(id) {
+        if !guard.1.insert(lease.execution_id.clone()) {
             guard.0.repeated += 1;
         }
-        let tenant = lease["tenant"].as_str().unwrap_or_default().to_owned();
+        let tenant = lease.tenant.clone();
         guard.0.by_tenant.entry(tenant).or_default().push(late);
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
