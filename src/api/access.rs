@@ -98,7 +98,10 @@ impl Credential {
         match self {
             Self::None => None,
             Self::Vouched => Some("vouched".to_owned()),
-            Self::Token(hash) => Some(hash.iter().map(|byte| format!("{byte:02x}")).collect()),
+            Self::Token(hash) => {
+                let halves = hash.as_chunks().0.iter().copied().map(u128::from_be_bytes);
+                Some(halves.map(|half| format!("{half:032x}")).collect())
+            }
         }
     }
 

@@ -363,8 +363,7 @@ impl Api {
     }
 
     async fn pass_on(&self, call: &Call, waits: bool) -> Result<Reply, Error> {
-        let status = self.consensus.status();
-        let Some(leader) = status.leader.filter(|leader| *leader != status.id) else {
+        let Some(leader) = self.consensus.remote_leader() else {
             return Err(self.no_leader());
         };
         let deadline = match waits {
@@ -372,17 +371,17 @@ impl Api {
             false => forward::DEADLINE,
         };
         let message = forward::encode_request(&call.request)?;
-        let bytes = self.forward.forward(leader, message, deadline).await?;
+        let bytes = self.forward.forward(leader.id, message, deadline).await?;
         let mut reply = forward::decode_reply(&bytes)?;
         reply.headers.retain(|(name, _)| name != "x-request-id");
-        let name = match status.leader_address().map(|a| a.api.as_str()) {
-            Some(url) if !url.is_empty() => url.to_owned(),
-            _ => leader.to_string(),
+        let name = match leader.api {
+            Some(url) if !url.is_empty() => url,
+            _ => leader.id.to_string(),
         };
         Ok(with_leader_id(
             self,
             reply.with("x-leader", name),
-            status.term,
+            leader.term,
         ))
     }
 

@@ -36,27 +36,29 @@ pub const DEADLINE: Duration = Duration::from_secs(20);
 pub const WAITING_DEADLINE: Duration = Duration::from_secs(75);
 
 #[derive(Serialize, Deserialize)]
-struct RequestMessage {
-    method: String,
-    path: String,
-    query: String,
-    headers: Vec<(String, String)>,
+struct RequestMessage<'a> {
+    method: &'a str,
+    path: &'a str,
+    query: &'a str,
+    headers: Vec<(&'a str, &'a str)>,
     #[serde(with = "serde_bytes")]
-    body: Vec<u8>,
-    request_id: String,
+    body: &'a [u8],
+    request_id: &'a str,
 }
 
 #[derive(Serialize, Deserialize)]
-struct ReplyMessage {
+struct ReplyMessage<'a> {
     status: u16,
-    content_type: Cow<'static, str>,
-    headers: Vec<(Cow<'static, str>, String)>,
+    content_type: &'a str,
+    headers: Cow<'a, [(Cow<'static, str>, String)]>,
     #[serde(with = "serde_bytes")]
-    body: Vec<u8>,
+    body: &'a [u8],
 }
 
-fn encode<T: Serialize>(message: &T) -> Result<Bytes, Error> {
-    let mut out = vec![FORMAT];
+fn encode<T: Serialize>(message: &T, body_bytes: usize) -> Result<Bytes, Error> {
+    // With space for the usual path and headers.
+    let mut out = Vec::with_capacity(body_bytes + 256);
+    out.push(FORMAT);
     bincode(MESSAGE_MAX)
         .serialize_into(&mut out, message)
         .map_err(|_| {
@@ -81,25 +83,29 @@ fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
 /// # Errors
 /// `body_too_large`.
 pub fn encode_request(request: &Request) -> Result<Bytes, Error> {
-    let mut headers = request.headers.clone();
     let credential = request.credential.to_peer();
-    headers.extend(credential.map(|text| (CREDENTIAL.to_owned(), text)));
-    encode(&RequestMessage {
-        method: request.method.clone(),
-        path: request.path.clone(),
-        query: request.query.clone(),
-        headers,
-        body: request.body.to_vec(),
-        request_id: request.request_id.clone(),
-    })
+    let headers = request
+        .headers
+        .iter()
+        .map(|(name, value)| (&**name, &**value));
+    let headers = headers.chain(credential.as_deref().map(|text| (CREDENTIAL, text)));
+    let message = RequestMessage {
+        method: &request.method,
+        path: &request.path,
+        query: &request.query,
+        headers: headers.collect(),
+        body: &request.body,
+        request_id: &request.request_id,
+    };
+    encode(&message, request.body.len())
 }
 
 /// Reads an answer of the leader.
 ///
 /// # Errors
 /// `internal` for bytes that cannot be read (another version of the program).
-pub fn decode_reply(bytes: &[u8]) -> Result<Reply, Error> {
-    let message: ReplyMessage = decode(bytes).ok_or_else(|| {
+pub fn decode_reply(bytes: &Bytes) -> Result<Reply, Error> {
+    let message: ReplyMessage<'_> = decode(bytes).ok_or_else(|| {
         Error::new(
             Code::Internal,
             "the leader's response cannot be read; check that both nodes run the same version",
@@ -107,9 +113,9 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, Error> {
     })?;
     Ok(Reply {
         status: message.status,
-        content_type: message.content_type,
-        headers: message.headers,
-        body: Bytes::from(message.body),
+        content_type: message.content_type.to_owned().into(),
+        headers: message.headers.into_owned(),
+        body: bytes.slice_ref(message.body),
         pieces: None,
     })
 }
@@ -117,11 +123,11 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, Error> {
 fn encode_reply(reply: &Reply) -> Bytes {
     let message = ReplyMessage {
         status: reply.status,
-        content_type: reply.content_type.clone(),
-        headers: reply.headers.clone(),
-        body: reply.body.to_vec(),
+        content_type: &reply.content_type,
+        headers: Cow::Borrowed(&reply.headers),
+        body: &reply.body,
     };
-    encode(&message).unwrap_or_default()
+    encode(&message, reply.body.len()).unwrap_or_default()
 }
 
 /// What a node answers while its API is not up yet.
@@ -149,7 +155,7 @@ impl ForwardHandler for Forwarded {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
         let api = Arc::clone(&self.0);
         Box::pin(async move {
-            let Some(message) = decode::<RequestMessage>(&request) else {
+            let Some(message) = decode::<RequestMessage<'_>>(&request) else {
                 let error = Error::new(
                     Code::Internal,
                     format!("node {from} uses a different protocol version"),
@@ -157,19 +163,22 @@ impl ForwardHandler for Forwarded {
                 return encode_reply(&Reply::problem(&error, ""));
             };
             let mut headers = message.headers;
-            let place = headers.iter().position(|(name, _)| name == CREDENTIAL);
+            let place = headers.iter().position(|(name, _)| *name == CREDENTIAL);
             let credential = place.map(|place| headers.swap_remove(place).1);
             if message.path == access::NOTES_PATH {
-                return encode_reply(&take_notes(&api, &Bytes::from(message.body)).await);
+                return encode_reply(&take_notes(&api, &request.slice_ref(message.body)).await);
             }
             let request = Request {
-                method: message.method,
-                path: message.path,
-                query: message.query,
-                headers,
-                credential: credential.map_or(Credential::None, |text| Credential::of_peer(&text)),
-                body: Bytes::from(message.body),
-                request_id: message.request_id,
+                method: message.method.to_owned(),
+                path: message.path.to_owned(),
+                query: message.query.to_owned(),
+                headers: headers
+                    .iter()
+                    .map(|&(name, value)| (name.into(), value.into()))
+                    .collect(),
+                credential: credential.map_or(Credential::None, Credential::of_peer),
+                body: request.slice_ref(message.body),
+                request_id: message.request_id.to_owned(),
                 began: Timestamp::EPOCH,
             };
             encode_reply(&api.answer(request, Origin::Peer).await)
@@ -195,6 +204,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn messages_have_the_layout_that_earlier_releases_read() {
+        let request = Request {
+            method: "PUT".into(),
+            path: "/p".into(),
+            query: "q".into(),
+            credential: Credential::Token([0x0a; 32]),
+            body: Bytes::from_static(b"{}"),
+            request_id: "r".into(),
+            ..Request::default()
+        };
+        let headers = vec![("credential", "0a".repeat(32))];
+        let fields = ("PUT", "/p", "q", headers, b"{}".to_vec(), "r");
+        assert_eq!(
+            encode_request(&request).unwrap(),
+            encode(&fields, 0).unwrap()
+        );
+        let reply = Reply::raw(412, "text/plain", "no").with("etag", "1");
+        let fields = (412_u16, "text/plain", vec![("etag", "1")], b"no".to_vec());
+        assert_eq!(encode_reply(&reply), encode(&fields, 0).unwrap());
+    }
+
+    #[test]
     fn requests_and_answers_survive_the_way_between_nodes() {
         let request = Request {
             method: "PUT".into(),
@@ -204,11 +235,8 @@ mod tests {
             ..Request::default()
         };
         let bytes = encode_request(&request).unwrap();
-        let message: RequestMessage = decode(&bytes).unwrap();
-        assert_eq!(
-            (message.method.as_str(), message.body.as_slice()),
-            ("PUT", b"{}" as &[u8])
-        );
+        let message: RequestMessage<'_> = decode(&bytes).unwrap();
+        assert_eq!((message.method, message.body), ("PUT", b"{}" as &[u8]));
         let reply =
             Reply::raw(412, "text/plain", "no").etag(punctual_base::ids::Revision::new(7, 0));
         assert_eq!(decode_reply(&encode_reply(&reply)).unwrap(), reply);
@@ -217,6 +245,6 @@ mod tests {
             (early.status, early.header("retry-after")),
             (503, Some("1"))
         );
-        assert!(decode_reply(b"\x02nonsense").is_err());
+        assert!(decode_reply(&Bytes::from_static(b"\x02nonsense")).is_err());
     }
 }

@@ -338,6 +338,18 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.shared.status()
     }
 
+    fn remote_leader(&self) -> Option<crate::RemoteLeader> {
+        let metrics = self.shared.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let id = metrics.current_leader.filter(|id| *id != self.shared.id)?;
+        let address = metrics.membership_config.membership().get_node(&id);
+        Some(crate::RemoteLeader {
+            id,
+            term: metrics.current_term,
+            api: address.map(|address| address.api.clone()),
+        })
+    }
+
     fn entries(&self, from: u64, bytes: u64) -> Result<Vec<LogRecord>, Fault> {
         match self.shared.machine.applied().position {
             Some(last) if from <= last.index => self.shared.log.read(from, last.index + 1, bytes),

@@ -207,6 +207,15 @@ impl ConsensusStatus {
     }
 }
 
+/// The node that a follower forwards requests to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteLeader {
+    pub id: u64,
+    pub term: u64,
+    /// [`NodeAddress::api`], if this node knows the leader as a member.
+    pub api: Option<String>,
+}
+
 /// The replicated log as one node sees it. All futures are safe to drop; a dropped proposal may still commit.
 pub trait Consensus: Send + Sync + 'static {
     /// Proposes an encoded batch, if this node leads in `term` at the moment of appending.
@@ -226,6 +235,16 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// The local view.
     fn status(&self) -> ConsensusStatus;
+
+    /// The leader, if it is another node. Much cheaper than [`Self::status`] on a real node.
+    fn remote_leader(&self) -> Option<RemoteLeader> {
+        let status = self.status();
+        Some(RemoteLeader {
+            id: status.leader.filter(|leader| *leader != status.id)?,
+            term: status.term,
+            api: status.leader_address().map(|address| address.api.clone()),
+        })
+    }
 
     /// Resolves to the new revision once it is above `seen` (at once if it already is), and when Raft stops.
     fn changed(&self, seen: u64) -> BoxFuture<'static, u64>;

@@ -12,7 +12,7 @@ use std::fmt;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-pub use self::schedule::{ScheduleBody, ScheduleItems};
+pub use self::schedule::{ScheduleBody, ScheduleItem, ScheduleItems};
 use crate::issues::{At, Issues, escape};
 use crate::problem::{Code, Error};
 use crate::strict::{Notes, Strict};

@@ -14,6 +14,7 @@ use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
+use punctual_validate::body::ScheduleItem;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
@@ -40,9 +41,9 @@ type ItemResult = Result<(Written, Revision), Error>;
 pub async fn put_schedules(
     api: &Arc<Api>,
     batch: &Batch<'_>,
-    items: Vec<wire::FullSchedule>,
+    items: Vec<ScheduleItem>,
 ) -> Result<Vec<wire::ScheduleResult>, Error> {
-    let ids: Vec<Option<String>> = items.iter().map(|i| i.base.schedule_id.clone()).collect();
+    let ids: Vec<Option<String>> = items.iter().map(|i| i.0.base.schedule_id.clone()).collect();
     let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
     let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
     let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
@@ -85,7 +86,7 @@ pub async fn put_schedules(
 
 fn put_of_item(
     batch: &Batch<'_>,
-    (index, body): (usize, wire::FullSchedule),
+    (index, ScheduleItem(body)): (usize, ScheduleItem),
     together: &Arc<BTreeSet<String>>,
 ) -> Result<Put, Error> {
     let mut issues = Issues::default();
@@ -114,7 +115,7 @@ fn put_of_item(
     Ok(Put {
         tenant: batch.tenant.clone(),
         id,
-        body: Body::Whole(Box::new(body)),
+        body: Body::Whole(body),
         expect,
         of_body: expect != Expect::Any,
         drops_pending: false,

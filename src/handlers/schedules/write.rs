@@ -179,7 +179,6 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         tenant,
         purpose: &purpose,
     };
-    let items = body.items.into_iter().map(|item| item.0).collect();
-    let items = actions::schedule_batch::put_schedules(&api, &batch, items).await?;
+    let items = actions::schedule_batch::put_schedules(&api, &batch, body.items).await?;
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
 }

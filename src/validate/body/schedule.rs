@@ -20,7 +20,18 @@ pub struct ScheduleBody(pub FullSchedule);
 #[derive(Debug, Deserialize)]
 #[serde(rename = "ScheduleBatch")]
 pub struct ScheduleItems {
-    pub items: Vec<ScheduleBody>,
+    pub items: Vec<ScheduleItem>,
+}
+
+/// Boxed at once, because a schedule is large and a batch moves it several times.
+#[derive(Debug, Deserialize)]
+#[serde(from = "ScheduleBody")]
+pub struct ScheduleItem(pub Box<FullSchedule>);
+
+impl From<ScheduleBody> for ScheduleItem {
+    fn from(body: ScheduleBody) -> Self {
+        Self(Box::new(body.0))
+    }
 }
 
 impl<'de> Deserialize<'de> for ScheduleBody {
