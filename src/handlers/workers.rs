@@ -160,7 +160,7 @@ async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             queues: call.rights.queues_of(&reader),
         };
         let keys = reader.held.get(&worker).into_iter().flatten();
-        let leases = keys.filter_map(|key| reader.leases.get(key));
+        let leases = keys.filter_map(|key| reader.lease(key.1, &key.0));
         let held = leases.filter(|lease| scope.covers(lease)).count();
         (scope, held)
     };

@@ -87,7 +87,7 @@ impl Waiter {
                 && tenants.is_none_or(|tenants| tenants.contains(&lease.tenant))
         };
         let keys = keys.into_iter().flatten();
-        keys.filter(move |key| resident.leases.get(*key).is_some_and(is_asked))
+        keys.filter(move |key| resident.lease(key.1, &key.0).is_some_and(is_asked))
     }
 }
 

@@ -299,6 +299,14 @@ impl DueIndex {
         }
     }
 
+    /// The entries in memory that are due at or after `from` and before `to`.
+    pub fn between(&self, from: Timestamp, to: Timestamp) -> impl Iterator<Item = &Arc<DueEntry>> {
+        let ranges = self.tenants.values().flat_map(move |held| {
+            Level::ALL.map(|level| held.range(bound_of(level, from)..bound_of(level, to)))
+        });
+        ranges.flatten().map(|(entry, _)| entry)
+    }
+
     /// When to call [`DueIndex::advance`] next.
     #[must_use]
     pub fn next_at(&self) -> Option<Timestamp> {

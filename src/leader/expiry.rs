@@ -7,6 +7,7 @@
 //! 2. An earlier end than the one watched moves the timer at once.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use crate::wheel::{Key, Wheel};
 use punctual_base::time::{Millis, Timestamp};
@@ -57,23 +58,25 @@ impl Expiry {
 
     /// Watches a lease until `ends_at`, at the latest.
     pub fn watch(&mut self, lease: LeaseKey, token: u64, ends_at: Timestamp) {
-        if let Some(watched) = self.watched.get_mut(&lease) {
+        let entry = self.watched.entry(lease.clone());
+        if let Entry::Occupied(watched) = &entry {
+            let watched = watched.get();
             if watched.token == token && watched.at <= ends_at {
                 return;
             }
             self.wheel.cancel(watched.key);
         }
-        let key = self.wheel.insert(ends_at, lease.clone());
+        let key = self.wheel.insert(ends_at, lease);
         let at = ends_at;
-        self.watched.insert(lease, Watched { token, at, key });
+        entry.insert_entry(Watched { token, at, key });
     }
 
     /// A lease ended.
     pub fn forget(&mut self, lease: &LeaseKey, token: u64) {
-        if self.watched.get(lease).is_some_and(|w| w.token == token)
-            && let Some(watched) = self.watched.remove(lease)
+        if let Entry::Occupied(watched) = self.watched.entry(lease.clone())
+            && watched.get().token == token
         {
-            self.wheel.cancel(watched.key);
+            self.wheel.cancel(watched.remove().key);
         }
     }
 

@@ -30,10 +30,11 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::replica::Replica;
-use punctual_store::{Family, keys, value};
+use punctual_store::{Family, keys};
 
-/// Executions under way in `ProcessDue` commands.
-pub const ITEMS_IN_FLIGHT: usize = 2_000;
+/// Executions under way in `ProcessDue` commands. With more, a burst becomes ready much faster than workers take it, and its
+/// rows leave the write-back buffer before they are leased.
+pub const ITEMS_IN_FLIGHT: usize = 500;
 /// Steps of batches under way.
 const BATCHES_IN_FLIGHT: usize = 2;
 /// Schedules being planned or fired.
@@ -238,14 +239,14 @@ pub fn plot(
     let statuses = names.iter().map(|(tenant, id)| keys::status(*tenant, id));
     let wanted: Vec<Vec<u8>> = definitions.chain(statuses).collect();
     let wanted: Vec<&[u8]> = wanted.iter().map(Vec::as_slice).collect();
-    let mut rows = view.multi_get(Family::Live, &wanted)?;
+    let mut rows = view.rows(Family::Live, &wanted)?;
     let status_rows = rows.split_off(tasks.len().min(rows.len()));
     let mut plotted = Vec::with_capacity(tasks.len());
     for (task, (definition, status)) in tasks.into_iter().zip(rows.into_iter().zip(status_rows)) {
         let mut command = None;
         if let (Some(definition), Some(status)) = (definition, status) {
-            let schedule: Schedule = value::decode(&definition)?;
-            let status: ScheduleStatus = value::decode(&status)?;
+            let schedule = definition.share()?;
+            let status = status.share()?;
             command = context.command(rules, now, &task, &schedule, &status);
         }
         let parcel = command.and_then(|command| {

@@ -410,6 +410,7 @@ impl Shared {
             | Message::Undelivered { .. }
             | Message::Drain(_)
             | Message::DuePage(_)
+            | Message::BurstRead
             | Message::LinePages(..)
             | Message::Parked(_)
             | Message::Planned(_)

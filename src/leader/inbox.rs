@@ -99,6 +99,8 @@ pub enum Message {
     },
     /// A page of the due index.
     DuePage(Page),
+    /// The rows of a burst were read ahead.
+    BurstRead,
     /// Pages of lines, and which reading of all lines they belong to.
     LinePages(u64, Vec<LinePage>),
     /// Executions parked at a concurrency key, for workers that wait.

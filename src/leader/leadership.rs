@@ -16,6 +16,7 @@
 
 mod answers;
 mod bulk;
+mod bursts;
 mod claim_server;
 mod intake;
 mod leases;

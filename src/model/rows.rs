@@ -9,7 +9,7 @@ use crate::command::outcome;
 use punctual_base::record::{self, Format};
 
 /// A type with a number in the format.
-pub trait Stored: Serialize + DeserializeOwned {
+pub trait Stored: Serialize + DeserializeOwned + Clone + 'static {
     /// Its number. Never used for anything else again.
     const KIND: u16;
     /// Version of its layout.

@@ -222,8 +222,9 @@ fn open_state(
     let unreadable = Arc::new(Unreadable::default());
     let met = Arc::clone(&unreadable);
     // Small, because apply waits while a full buffer is written.
-    let write_back = size(config.store.write_buffer_bytes / 16).min(4 << 20);
-    let store = WriteBack::new(Arc::new(store), write_back);
+    let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
+    let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
+    let store = WriteBack::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
     let store = Watched::new(Arc::new(store), Arc::new(move |fault| met.met(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     Ok((Arc::new(replica), unreadable))

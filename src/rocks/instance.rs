@@ -22,7 +22,7 @@ use self_cell::self_cell;
 use super::directory::Directory;
 use super::options::{self, RocksMemory};
 use punctual_base::fault::Fault;
-use punctual_store::{Direction, Family, KeyRange, View, Visit, WriteBatch};
+use punctual_store::{Direction, Family, KeyRange, Row, View, Visit, WriteBatch};
 
 /// The families never change, so the handles need no lock.
 pub(super) type Db = DBWithThreadMode<SingleThreaded>;
@@ -111,7 +111,7 @@ impl Instance {
         let sizes = batch
             .ops
             .iter()
-            .map(|(_, key, value)| 16 + key.len() + value.as_ref().map_or(0, Vec::len));
+            .map(|(_, key, value)| 16 + key.len() + value.as_ref().map_or(0, Row::memory));
         let mut writes = rocksdb::WriteBatch::with_capacity_bytes(sizes.sum());
         // A family is found by its name: once for all of its rows.
         for rows in batch.ops.chunk_by(|a, b| a.0 == b.0) {
@@ -121,8 +121,8 @@ impl Instance {
             let handle = self.family(*family)?;
             for (_, key, value) in rows {
                 match value {
-                    Some(value) => writes.put_cf(handle, key, value),
-                    None => writes.delete_cf(handle, key),
+                    Some(value) => writes.put_cf(handle, &**key, value.encoded()?),
+                    None => writes.delete_cf(handle, &**key),
                 }
             }
         }

@@ -13,6 +13,8 @@ pub(crate) mod replay;
 mod reschedule;
 pub(crate) mod submit;
 
+use std::sync::Arc;
+
 use crate::apply::{Apply, Verdict};
 use crate::batches;
 use crate::chains;
@@ -39,7 +41,7 @@ use punctual_model::execution::{
 };
 use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::schedule::JobTemplate;
-use punctual_store::{Family, keys};
+use punctual_store::{Family, Row, keys};
 
 /// What a new execution is made of.
 #[derive(Debug)]
@@ -128,8 +130,11 @@ pub(super) fn insert(
     operations::note(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
     let key = keys::execution(execution.tenant, &execution.id);
-    context.insert(Family::Live, key, &execution)?;
-    Ok(execution.id)
+    let id = execution.id.clone();
+    context
+        .txn
+        .insert(Family::Live, key, Row::hot(Arc::new(execution))?);
+    Ok(id)
 }
 
 /// Puts an execution that was never leased, and is nowhere, where its time says: into its line, or into the due index. A

@@ -330,7 +330,7 @@ fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> 
             .ok_or_else(|| Fault::invariant(format!("status of {id} without a schedule")))?;
         go_on(context, &schedule, &mut status)?;
     }
-    context.put(Family::Live, key, &status)
+    context.put_hot(key, status)
 }
 
 /// The schedule that counts an execution among its open ones, with its status.

@@ -25,7 +25,8 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, TriggerSchedule};
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::policy::OverlapPolicy;
-use punctual_model::schedule::ScheduleState;
+use punctual_model::schedule::{Schedule, ScheduleState};
+use punctual_store::{Family, keys};
 
 /// Decides the occurrences of one schedule up to the plan's cursor.
 impl Apply for FireOccurrences {
@@ -42,9 +43,11 @@ impl Apply for FireOccurrences {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let Some((schedule, mut status)) = schedules::load(context, self.tenant, &self.id)? else {
+        let key = keys::schedule(self.tenant, &self.id);
+        let Some(schedule) = context.txn.share::<Schedule>(Family::Live, &key)? else {
             return Err(Refusal::Superseded.into());
         };
+        let mut status = schedules::load_status(context, &schedule)?;
         let read = schedules::seen(&schedule, &status);
         let sound = schedules::leads_on(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
@@ -56,7 +59,7 @@ impl Apply for FireOccurrences {
         status.catching_up = self.catching_up;
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
         schedules::follow(context, &schedule, &mut status, &self.plan);
-        schedules::store_status(context, &schedule, &status)?;
+        context.put_hot(keys::status(self.tenant, &self.id), status)?;
         Ok(Outcome::Fired {
             created: decided.created,
             skipped: decided.skipped,

@@ -11,6 +11,8 @@
 //!    (`timeouts.start`, or `timeouts.total` after a retry): its due entry and its row are two keys
 //!    more. One that was parked at its key has its row rewritten too.
 
+use std::sync::Arc;
+
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
 use crate::notices::overdue;
@@ -26,7 +28,7 @@ use punctual_model::command::outcome::{Effect, GrantRefusal, GrantResult, Grante
 use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
-use punctual_store::{Family, keys};
+use punctual_store::{Family, Row, keys};
 
 /// Grants each item that still fits.
 impl Apply for GrantLeases {
@@ -70,7 +72,7 @@ fn grant_one(
         return Ok(Err(GrantRefusal::NotReady));
     }
     let row = keys::execution(item.tenant, &item.execution);
-    let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
+    let Some(mut execution) = context.txn.share::<Execution>(Family::Live, &row)? else {
         return Ok(Err(GrantRefusal::NotReady));
     };
     if let Err(why) = fits(context, item, &execution) {
@@ -86,8 +88,8 @@ fn grant_one(
         }
         Err(why) => {
             if why == GrantRefusal::KeyFull && !execution.parked {
-                context.park_ready(&mut execution)?;
-                context.put(Family::Live, row, &execution)?;
+                context.park_ready(Arc::make_mut(&mut execution))?;
+                context.put(Family::Live, row, &*execution)?;
             }
             return Ok(Err(why));
         }
@@ -98,19 +100,21 @@ fn grant_one(
     limits::spend(context, &execution, spending);
     context.withdraw(&execution, true)?;
     context.count(execution.queue, execution.tenant, Counted::Leased, 1)?;
-    let was_parked = std::mem::take(&mut execution.parked);
-    let deadline = execution.due_key.take();
-    if let Some(key) = deadline {
-        let id = execution.id.as_str();
-        context.disarm(execution.tenant, DueKind::StartDeadline, id, key);
+    if execution.parked || execution.due_key.is_some() {
+        let execution = Arc::make_mut(&mut execution);
+        execution.parked = false;
+        if let Some(key) = execution.due_key.take() {
+            let id = execution.id.as_str();
+            context.disarm(execution.tenant, DueKind::StartDeadline, id, key);
+        }
+        context.put(Family::Live, row, execution)?;
     }
-    if was_parked || deadline.is_some() {
-        context.put(Family::Live, row, &execution)?;
-    }
-    let lease = lease_for(context, command, &execution);
+    let lease = Arc::new(lease_for(context, command, &execution));
     context.feed_leased(&execution, &lease);
     let row = keys::lease(lease.tenant, &lease.execution);
-    context.insert(Family::Live, row, &lease)?;
+    context
+        .txn
+        .insert(Family::Live, row, Row::hot(Arc::clone(&lease))?);
     context.effects.push(Effect::WatchLease {
         tenant: lease.tenant,
         execution: lease.execution.clone(),
@@ -118,7 +122,7 @@ fn grant_one(
         ends_at: context.state.lease_wakes_at(&lease),
     });
     context.granted.insert(lease.execution.clone());
-    context.state.insert_lease(lease.clone());
+    context.state.insert_lease(&lease);
     Ok(Ok(Box::new(Granted { lease, execution })))
 }
 

@@ -119,9 +119,9 @@ pub(super) fn end(
     context.effects.push(Effect::ForgetLease {
         tenant,
         queue: lease.queue,
-        execution: lease.execution,
+        execution: lease.execution.clone(),
         fencing_token: lease.fencing_token,
-        worker: lease.worker,
+        worker: lease.worker.clone(),
         concurrency_key: lease.concurrency_key.clone(),
         outcome: end.outcome,
         is_retried: !matches!(next, Next::Final(..)) && execution.attempts_started == lease.attempt,
@@ -210,6 +210,7 @@ fn record_attempt(
     next: Next,
     truncated: bool,
 ) {
+    execution.attempts.reserve_exact(1);
     execution.attempts.push(Attempt {
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,

@@ -65,13 +65,7 @@ impl Rehearsal {
             commands,
         };
         let applied = apply_batch(&mut resident, &self.store, position, &batch)?;
-        let mut written = self.store.0.write();
-        for (family, key, value) in applied.writes.ops {
-            match value {
-                Some(value) => written.put(family, key, value),
-                None => written.delete(family, key),
-            }
-        }
+        self.store.0.write().write(applied.writes);
         Ok(BatchAnswer {
             token: token_of(&resident),
             now: applied.now,

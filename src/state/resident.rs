@@ -97,7 +97,7 @@ pub struct Resident {
     /// Derived: how many queues each tenant has created, without zeros.
     pub queues_created: BTreeMap<TenantNo, u64>,
     /// Live leases.
-    pub leases: BTreeMap<LeaseKey, Lease>,
+    pub leases: BTreeMap<LeaseKey, Arc<Lease>>,
     /// Derived: sums of `counts` by queue, without those that are all zero.
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
     /// Derived: slots in use by concurrency key.
@@ -173,7 +173,7 @@ impl Resident {
         })?;
         state.load_limits(view)?;
         each(view, Family::Live, keys::LEASE, |_, row: Lease| {
-            state.insert_lease(row);
+            state.insert_lease(&Arc::new(row));
             Ok(())
         })?;
         state.ensure_defaults();
@@ -299,9 +299,11 @@ impl Resident {
     }
 
     /// Adds or replaces a live lease, derived indexes included.
-    pub fn insert_lease(&mut self, lease: Lease) {
+    pub fn insert_lease(&mut self, lease: &Arc<Lease>) {
         let key = (lease.execution.clone(), lease.tenant);
-        self.remove_lease(&key);
+        if let Some(replaced) = self.leases.insert(key.clone(), Arc::clone(lease)) {
+            self.unindex_lease(&key, &replaced);
+        }
         if let Some(name) = &lease.concurrency_key {
             *self
                 .key_leased
@@ -315,13 +317,17 @@ impl Resident {
         self.held
             .entry(lease.worker.clone())
             .or_default()
-            .insert(key.clone());
-        self.leases.insert(key, lease);
+            .insert(key);
     }
 
     /// Removes a live lease, derived indexes included.
-    pub fn remove_lease(&mut self, key: &LeaseKey) -> Option<Lease> {
+    pub fn remove_lease(&mut self, key: &LeaseKey) -> Option<Arc<Lease>> {
         let lease = self.leases.remove(key)?;
+        self.unindex_lease(key, &lease);
+        Some(lease)
+    }
+
+    fn unindex_lease(&mut self, key: &LeaseKey, lease: &Lease) {
         if let Some(name) = &lease.concurrency_key {
             let slot = (lease.tenant, name.clone());
             if let Some(count) = self.key_leased.get_mut(&slot) {
@@ -336,26 +342,25 @@ impl Resident {
             remove_from(&mut self.claims, &claim, key);
         }
         remove_from(&mut self.held, &lease.worker, key);
-        Some(lease)
     }
 
     /// A live lease, to change what no derived index follows: deadlines, progress, the request to cancel. The caller
     /// writes the row.
     pub fn lease_mut(&mut self, key: &LeaseKey) -> Option<&mut Lease> {
-        self.leases.get_mut(key)
+        self.leases.get_mut(key).map(Arc::make_mut)
     }
 
     /// The live lease on an execution.
     #[must_use]
     pub fn lease(&self, tenant: TenantNo, id: &ExecutionId) -> Option<&Lease> {
-        self.leases.get(&(id.clone(), tenant))
+        self.leases.get(&(id.clone(), tenant)).map(Arc::as_ref)
     }
 
     /// Live leases on executions of this id, over tenants (almost always none or one).
     pub fn leases_on<'a>(&'a self, id: &'a ExecutionId) -> impl Iterator<Item = &'a Lease> {
         // An upper bound would be a second search of the tree.
         let from = self.leases.range((id.clone(), TenantNo(0))..);
-        from.map_while(move |(key, lease)| (key.0 == *id).then_some(lease))
+        from.map_while(move |(key, lease)| (key.0 == *id).then_some(&**lease))
     }
 
     /// Log time at which something ends `lease` by itself.
@@ -436,9 +441,7 @@ fn remove_from<K: Ord, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, valu
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn read<T: Stored>(view: &dyn View, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
-    view.get(family, key)?
-        .map(|bytes| value::decode(&bytes))
-        .transpose()
+    view.row(family, key)?.map(|row| row.decode()).transpose()
 }
 
 pub(crate) fn each<T: Stored>(

@@ -39,10 +39,17 @@ pub(super) fn load(
     let Some(schedule) = context.get(Family::Live, &keys::schedule(tenant, id))? else {
         return Ok(None);
     };
-    let status = context
-        .get(Family::Live, &keys::status(tenant, id))?
-        .ok_or_else(|| Fault::invariant(format!("schedule {id} has no status row")))?;
+    let status = load_status(context, &schedule)?;
     Ok(Some((schedule, status)))
+}
+
+pub(super) fn load_status(
+    context: &Context<'_>,
+    schedule: &Schedule,
+) -> Result<ScheduleStatus, Fault> {
+    context
+        .get(Family::Live, &keys::status(schedule.tenant, &schedule.id))?
+        .ok_or_else(|| Fault::invariant(format!("schedule {} has no status row", schedule.id)))
 }
 
 /// Writes both rows of a schedule.

@@ -18,7 +18,7 @@ use punctual_model::command::leases::{
     ExpireItem, ExpireLeases, GrantItem, GrantLeases, LeaseCommand, LeaseRef, ReportAction,
     ReportItem, ReportLeases, RevokeCause, RevokeLeases,
 };
-use punctual_model::command::outcome::{Effect, GrantResult, Granted, Outcome, ReportResult};
+use punctual_model::command::outcome::{Effect, GrantResult, Outcome, ReportResult};
 use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, codec};
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_model::execution::{Execution, FinalExecution};
@@ -62,6 +62,12 @@ pub(crate) struct World {
     pub(crate) writes: WriteBatch,
     index: u64,
     witness: check::Witness,
+}
+
+/// The rows of a grant, as copies that a test may change.
+pub(crate) struct Granted {
+    pub(crate) lease: Lease,
+    pub(crate) execution: Execution,
 }
 
 impl World {
@@ -186,7 +192,10 @@ impl World {
     /// Grants one execution, which must succeed.
     pub(crate) fn grant(&mut self, worker: &str, id: &ExecutionId) -> Granted {
         match self.grant_all(worker, &[id]).pop() {
-            Some(GrantResult::Granted(granted)) => *granted,
+            Some(GrantResult::Granted(granted)) => Granted {
+                lease: Lease::clone(&granted.lease),
+                execution: Execution::clone(&granted.execution),
+            },
             other => panic!("grant of {id} answered {other:?}"),
         }
     }
@@ -329,7 +338,7 @@ impl World {
     /// How many keys the last entry touched, without the applied position, the audit link, counts, usage and
     /// limits' states, which are written once an entry whatever it does.
     pub(crate) fn budget(&self) -> usize {
-        let own = |op: &&(Family, Vec<u8>, Option<Vec<u8>>)| {
+        let own = |op: &&(Family, punctual_store::InlineKey, _)| {
             let is_link = op.0 == Family::History && op.1.get(9) == Some(&keys::CHAIN_LINK);
             op.0 != Family::Meta && !is_link
         };

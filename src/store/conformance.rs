@@ -100,9 +100,9 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// Writes `batch` to the model as a store would.
 pub fn write_model(model: &mut Model, batch: &WriteBatch) {
     for (family, key, value) in &batch.ops {
-        let place = (*family, key.clone());
+        let place = (*family, key.to_vec());
         match value {
-            Some(value) => model.insert(place, value.clone()),
+            Some(value) => model.insert(place, value.to_vec().unwrap()),
             None => model.remove(&place),
         };
     }

@@ -1,7 +1,7 @@
 //! A key for ordered maps in memory, which is compared without following a pointer or calling `memcmp`.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
+use std::ops::{Bound, Deref};
 
 use crate::KeyRange;
 
@@ -10,7 +10,7 @@ const INLINE_BYTES: usize = 40;
 
 /// Sorts as its bytes do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct InlineKey {
+pub struct InlineKey {
     /// The first bytes, padded with zeros.
     head: [u8; INLINE_BYTES],
     whole: Whole,
@@ -24,7 +24,8 @@ enum Whole {
 }
 
 impl InlineKey {
-    pub(crate) fn new(bytes: &[u8]) -> Self {
+    #[must_use]
+    pub fn new(bytes: &[u8]) -> Self {
         let (mut head, len) = ([0; INLINE_BYTES], bytes.len().min(INLINE_BYTES));
         head[..len].copy_from_slice(&bytes[..len]);
         let whole = match len == bytes.len() {
@@ -34,10 +35,10 @@ impl InlineKey {
         Self { head, whole }
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match &self.whole {
-            Whole::Inline(len) => &self.head[..*len],
-            Whole::Long(bytes) => bytes,
+            Whole::Inline(_) => 0,
+            Whole::Long(bytes) => bytes.len(),
         }
     }
 
@@ -45,6 +46,23 @@ impl InlineKey {
         let to = range.to.as_deref().map(Self::new);
         let to = to.map_or(Bound::Unbounded, Bound::Excluded);
         (Bound::Included(Self::new(&range.from)), to)
+    }
+}
+
+impl From<Vec<u8>> for InlineKey {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::new(&bytes)
+    }
+}
+
+impl Deref for InlineKey {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.whole {
+            Whole::Inline(len) => &self.head[..*len],
+            Whole::Long(bytes) => bytes,
+        }
     }
 }
 
@@ -77,7 +95,7 @@ mod tests {
         let keys = zeros.flat_map(|zeros| ends.map(|end| [&zeros, end].concat()));
         let keys: Vec<_> = keys.collect();
         for a in &keys {
-            assert_eq!(InlineKey::new(a).bytes(), a);
+            assert_eq!(&*InlineKey::new(a), a);
             for b in &keys {
                 assert_eq!(InlineKey::new(a).cmp(&InlineKey::new(b)), a.cmp(b));
             }

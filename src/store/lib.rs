@@ -38,12 +38,15 @@ mod inline_key;
 pub mod log;
 pub mod mem;
 mod overlay;
+mod row;
 pub mod txn;
 mod watched;
 mod write_back;
 
 pub use family::{Family, PerFamily};
+pub use inline_key::InlineKey;
 pub use mem::MemStore;
+pub use row::{Hot, Row};
 pub use txn::Txn;
 pub use watched::{OnUnreadable, Watched};
 pub use write_back::WriteBack;
@@ -133,6 +136,23 @@ pub trait View: Send + Sync {
     /// As [`View::get`].
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault>;
 
+    /// [`View::get`] that does not encode a row that is decoded in memory.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn row(&self, family: Family, key: &[u8]) -> Result<Option<Row>, Fault> {
+        Ok(self.get(family, key)?.map(Row::from))
+    }
+
+    /// [`View::multi_get`] that does not encode rows that are decoded in memory.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        let values = self.multi_get(family, keys)?.into_iter();
+        Ok(values.map(|value| value.map(Row::from)).collect())
+    }
+
     /// Visits the pairs of `range` in order until the end or `Break`. An engine error is never a
     /// short scan.
     ///
@@ -152,20 +172,22 @@ pub trait View: Send + Sync {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     /// In order of issue; `None` deletes.
-    pub ops: Vec<(Family, Vec<u8>, Option<Vec<u8>>)>,
+    pub ops: Vec<(Family, InlineKey, Option<Row>)>,
     /// The ascending positions in `ops` of keys that are known not to exist before this batch. See [`Txn::insert`].
     pub new_keys: Vec<usize>,
+    /// Rows as they are before this batch, which will be read again soon. A store may ignore them. See [`Txn::share`].
+    pub unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
 impl WriteBatch {
     /// Sets `key` to `value`.
     pub fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
-        self.ops.push((family, key, Some(value)));
+        self.ops.push((family, key.into(), Some(value.into())));
     }
 
     /// Removes `key`, present or not.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
-        self.ops.push((family, key, None));
+        self.ops.push((family, key.into(), None));
     }
 }
 
@@ -237,6 +259,14 @@ pub trait StateStore: View + 'static {
     /// # Errors
     /// [`Fault::Storage`].
     fn flush(&self) -> Result<(), Fault>;
+
+    /// A hint that `keys` (in any order) will be read within a minute. Blocks while it reads them.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn read_ahead(&self, _family: Family, _keys: Vec<Vec<u8>>) -> Result<(), Fault> {
+        Ok(())
+    }
 
     /// The first read that failed, if the store is [`Watched`].
     fn damage(&self) -> Option<Fault> {

@@ -219,14 +219,14 @@ impl StateStore for MemStore {
         let mut disk = self.alive()?;
         disk.pass(MemStep::Write)?;
         for (family, key, _) in batch.new_keys.iter().filter_map(|at| batch.ops.get(*at)) {
-            if disk.visible.rows(*family).contains_key(key.as_slice()) {
+            if disk.visible.rows(*family).contains_key(&**key) {
                 let key = key.escape_ascii();
                 return Err(Fault::invariant(format!(
                     "the inserted key {key} already exists in {family:?}"
                 )));
             }
         }
-        let ops = image::share(batch);
+        let ops = image::share(batch)?;
         disk.visible.apply(&ops);
         disk.pending.push(Pending::Batch(ops));
         Ok(())

@@ -18,23 +18,23 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::inline_key::InlineKey;
-use super::{Direction, Family, KeyRange, PerFamily, View, Visit, WriteBatch, overlay};
+use super::{Direction, Family, Hot, KeyRange, PerFamily, Row, View, Visit, WriteBatch, overlay};
+use crate::value::Stored;
 use punctual_base::fault::Fault;
 
 /// Pending writes of one family.
 type Pending = BTreeMap<InlineKey, Write>;
 
 struct Write {
-    key: Vec<u8>,
     /// `None` is a delete.
-    value: Option<Vec<u8>>,
+    value: Option<Row>,
     /// The base is known not to have the key.
     is_new: bool,
 }
 
 /// Base values read ahead, sorted by key without repeats; `None` is a known absence. A sorted
 /// vector: filled in one go, read many times, and never iterated for anything that is replicated.
-type Fetched = Vec<(InlineKey, Option<Vec<u8>>)>;
+type Fetched = Vec<(InlineKey, Option<Row>)>;
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
@@ -44,6 +44,7 @@ pub struct Txn<'a> {
     base: Base<'a>,
     pending: PerFamily<Pending>,
     fetched: PerFamily<Fetched>,
+    unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
 /// What is below the writes.
@@ -83,6 +84,7 @@ impl<'a> Txn<'a> {
             base,
             pending: PerFamily::default(),
             fetched: PerFamily::default(),
+            unchanged: Vec::new(),
         }
     }
 
@@ -101,7 +103,7 @@ impl<'a> Txn<'a> {
                 continue;
             };
             let wanted: Vec<&[u8]> = group.iter().map(|(_, key)| key.as_slice()).collect();
-            let values = self.base.multi_get(family, &wanted)?;
+            let values = self.base.rows(family, &wanted)?;
             if values.len() != group.len() {
                 return Err(Fault::invariant("multi_get answers each key"));
             }
@@ -123,9 +125,37 @@ impl<'a> Txn<'a> {
     /// [`Fault::Storage`] when the engine cannot read.
     pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, Fault> {
         match self.known(family, key) {
-            Some(known) => Ok(known.map(Cow::Borrowed)),
+            Some(known) => known.map(Row::encoded).transpose(),
             None => Ok(self.base.get(family, key)?.map(Cow::Owned)),
         }
+    }
+
+    /// [`Txn::get`], decoded.
+    ///
+    /// # Errors
+    /// As [`Txn::get`] and [`Row::decode`].
+    pub fn decode<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
+        match self.known(family, key) {
+            Some(known) => known.map(Row::decode),
+            None => self.base.row(family, key)?.as_ref().map(Row::decode),
+        }
+        .transpose()
+    }
+
+    /// [`Txn::decode`] for a row that is not changed now and will be read again soon. It stays decoded in memory.
+    ///
+    /// # Errors
+    /// As [`Txn::decode`].
+    pub fn share<T: Hot>(&mut self, family: Family, key: &[u8]) -> Result<Option<Arc<T>>, Fault> {
+        let Some(row) = self.row(family, key)? else {
+            return Ok(None);
+        };
+        let (shared, key) = (row.share()?, InlineKey::new(key));
+        if !row.is_decoded() && !self.pending.get(family).contains_key(&key) {
+            self.unchanged
+                .push((family, key, row.with_decoded(&shared)));
+        }
+        Ok(Some(shared))
     }
 
     /// Whether `key` is present as the writes so far leave it.
@@ -133,32 +163,39 @@ impl<'a> Txn<'a> {
     /// # Errors
     /// As [`Txn::get`].
     pub fn contains(&self, family: Family, key: &[u8]) -> Result<bool, Fault> {
-        Ok(self.get(family, key)?.is_some())
+        Ok(self.row(family, key)?.is_some())
     }
 
     /// Sets `key` to `value`. The base is not read.
-    pub fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
-        self.set(family, key, Some(value), false);
+    pub fn put(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
+        self.set(family, key.into(), Some(value.into()), false);
     }
 
     /// [`Txn::put`] for a key that does not exist, so that [`WriteBack`](crate::WriteBack) can skip its later delete.
     ///
     /// The caller must be sure: if the key does exist, that delete is lost. Only [`MemStore`](crate::MemStore) checks it.
-    pub fn insert(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
-        self.set(family, key, Some(value), true);
+    pub fn insert(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
+        self.set(family, key.into(), Some(value.into()), true);
     }
 
     /// Removes `key`, present or not. The base is not read, so a delete of an absent key is written
     /// too.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
-        self.set(family, key, None, false);
+        self.set(family, key.into(), None, false);
     }
 
-    fn set(&mut self, family: Family, key: Vec<u8>, value: Option<Vec<u8>>, is_new: bool) {
-        match self.pending.get_mut(family).entry(InlineKey::new(&key)) {
+    /// Adds the puts and deletes of `batch`.
+    pub fn write(&mut self, batch: WriteBatch) {
+        for (family, key, value) in batch.ops {
+            self.set(family, key, value, false);
+        }
+    }
+
+    fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, is_new: bool) {
+        match self.pending.get_mut(family).entry(key) {
             // Only the first write of a key says something about the base.
             Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
-            Entry::Vacant(free) => _ = free.insert(Write { key, value, is_new }),
+            Entry::Vacant(free) => _ = free.insert(Write { value, is_new }),
         }
     }
 
@@ -173,26 +210,30 @@ impl<'a> Txn<'a> {
     pub fn into_batch(self) -> WriteBatch {
         let (mut ops, mut new_keys) = (Vec::with_capacity(self.touched_count()), Vec::new());
         for (family, pending) in self.pending {
-            for write in pending.into_values() {
+            for (key, write) in pending {
                 new_keys.extend(write.is_new.then_some(ops.len()));
-                ops.push((family, write.key, write.value));
+                ops.push((family, key, write.value));
             }
         }
-        WriteBatch { ops, new_keys }
+        WriteBatch {
+            ops,
+            new_keys,
+            unchanged: self.unchanged,
+        }
     }
 
     /// What memory says of `key`: `None` when the base must be asked, `Some(None)` when it is
     /// absent.
-    fn known(&self, family: Family, key: &[u8]) -> Option<Option<&[u8]>> {
+    fn known(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
         if let Some(pending) = self.pending.get(family).get(&key) {
-            return Some(pending.value.as_deref());
+            return Some(pending.value.as_ref());
         }
         let fetched = self.fetched.get(family);
         let place = fetched
             .binary_search_by(|(known, _)| known.cmp(&key))
             .ok()?;
-        fetched.get(place).map(|(_, value)| value.as_deref())
+        fetched.get(place).map(|(_, value)| value.as_ref())
     }
 }
 
@@ -202,7 +243,18 @@ impl View for Txn<'_> {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
-        overlay::multi_get(&*self.base, family, keys, |key| self.known(family, key))
+        overlay::encode_all(&self.rows(family, keys)?)
+    }
+
+    fn row(&self, family: Family, key: &[u8]) -> Result<Option<Row>, Fault> {
+        match self.known(family, key) {
+            Some(known) => Ok(known.cloned()),
+            None => self.base.row(family, key),
+        }
+    }
+
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        overlay::rows(&*self.base, family, keys, |key| self.known(family, key))
     }
 
     fn scan(
@@ -216,7 +268,7 @@ impl View for Txn<'_> {
             return Ok(());
         }
         let rows = self.pending.get(family).range(InlineKey::bounds(range));
-        let rows = rows.map(|(_, write)| (write.key.as_slice(), write.value.as_deref()));
+        let rows = rows.map(|(key, write)| (key, write.value.as_ref()));
         overlay::scan(&*self.base, family, range, direction, rows, visit)
     }
 }

@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::{
-    Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, Visit, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, Row, Staging, StateStore, View, Visit, WriteBatch,
 };
 use punctual_base::fault::Fault;
 
@@ -49,6 +49,14 @@ impl<V: View + ?Sized> View for Watched<V> {
         self.heard(self.inner.multi_get(family, keys))
     }
 
+    fn row(&self, family: Family, key: &[u8]) -> Result<Option<Row>, Fault> {
+        self.heard(self.inner.row(family, key))
+    }
+
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        self.heard(self.inner.rows(family, keys))
+    }
+
     fn scan(
         &self,
         family: Family,
@@ -67,6 +75,10 @@ impl<S: StateStore + ?Sized> StateStore for Watched<S> {
 
     fn flush(&self) -> Result<(), Fault> {
         self.inner.flush()
+    }
+
+    fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>) -> Result<(), Fault> {
+        self.heard(self.inner.read_ahead(family, keys))
     }
 
     fn snapshot(&self) -> Arc<dyn View> {

@@ -2,84 +2,57 @@
 //!
 //! Most rows of a job live for milliseconds, and counters change with every log entry. In the buffer, a row is replaced in
 //! place, and a row that is created and then deleted never reaches the store. The Raft log restores what a crash loses.
+//! [`Hot`](crate::Hot) rows stay decoded until they are written to the store.
 //! Invariants:
 //! 1. Reads return what they would return if every write had gone straight to the store.
 //! 2. The whole buffer goes to the store in one batch. So whenever the store flushes, it is between two writes.
 
+mod buffer;
+
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
-use crate::inline_key::InlineKey;
 use crate::{
-    Checkpoint, Direction, Family, KeyRange, PerFamily, Staging, StateStore, View, Visit,
+    Checkpoint, Direction, Family, InlineKey, KeyRange, Row, Staging, StateStore, View, Visit,
     WriteBatch, overlay,
 };
+use buffer::Buffer;
 use punctual_base::fault::Fault;
 
-/// The memory of a row without its bytes, in a map node that is half full.
-const ROW_OVERHEAD: usize = 2 * size_of::<(InlineKey, Row)>();
+/// The smallest batch that may bypass the buffer.
+const BULK_ROWS: usize = 256;
+/// Keys in one read of the store.
+const READ_AHEAD_KEYS: usize = 64;
+/// Unused rows are forgotten this many flushes after the last row was read ahead.
+const READ_AHEAD_FLUSHES: u32 = 30;
 
-#[derive(Clone)]
-struct Row {
-    /// `None` is a delete.
-    value: Option<Arc<[u8]>>,
-    /// The store does not have this key, so deleting the row needs no write.
-    is_new: bool,
-}
-
-impl Row {
-    fn bytes(&self, key: &[u8]) -> usize {
-        ROW_OVERHEAD + key.len() + self.value.as_deref().map_or(0, <[u8]>::len)
-    }
-}
-
-/// The maps are persistent, so a snapshot copies no rows.
 #[derive(Clone, Default)]
-struct Buffer {
-    rows: PerFamily<OrdMap<InlineKey, Row>>,
-    bytes: usize,
+struct Memory {
+    buffer: Buffer,
+    /// Copies of the store's rows. `buffer` lies over them.
+    ahead: Buffer,
+    /// Flushes until `ahead` is emptied.
+    ahead_flushes: u32,
+    /// Counts the changes of the store.
+    version: u64,
 }
 
-impl Buffer {
-    fn set(&mut self, family: Family, bytes: &[u8], mut row: Row) {
-        let (rows, key) = (self.rows.get_mut(family), InlineKey::new(bytes));
-        if let Some(old) = rows.get(&key) {
-            row.is_new = old.is_new;
-            self.bytes -= old.bytes(bytes);
-        }
-        if row.is_new && row.value.is_none() {
-            rows.remove(&key);
-        } else {
-            self.bytes += row.bytes(bytes);
-            rows.insert(key, row);
-        }
-    }
-
+impl Memory {
     /// `None` if the store must be read.
-    fn get(&self, family: Family, key: &[u8]) -> Option<Option<&[u8]>> {
-        let row = self.rows.get(family).get(&InlineKey::new(key))?;
-        Some(row.value.as_deref())
-    }
-
-    fn to_batch(&self) -> WriteBatch {
-        let mut batch = WriteBatch::default();
-        for (family, rows) in self.rows.iter() {
-            batch.ops.extend(rows.iter().map(|(key, row)| {
-                let value = row.value.as_deref().map(<[u8]>::to_vec);
-                (family, key.bytes().to_vec(), value)
-            }));
-        }
-        batch
+    fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
+        let key = InlineKey::new(key);
+        let buffered = self.buffer.get(family, &key);
+        buffered.or_else(|| self.ahead.get(family, &key))
     }
 }
 
 /// A store with a write-back buffer. Dropping it loses the writes since the last flush, as a crash may.
 pub struct WriteBack<S> {
     store: Arc<S>,
-    buffer: RwLock<Buffer>,
+    memory: RwLock<Memory>,
     limit: usize,
+    ahead_limit: usize,
 }
 
 impl<S: StateStore> WriteBack<S> {
@@ -87,35 +60,85 @@ impl<S: StateStore> WriteBack<S> {
     pub fn new(store: Arc<S>, limit: usize) -> Self {
         Self {
             store,
-            buffer: RwLock::default(),
+            memory: RwLock::default(),
             limit,
+            ahead_limit: limit,
         }
+    }
+
+    /// Sets the memory for [`StateStore::read_ahead`]. The default is the buffer's limit.
+    #[must_use]
+    pub fn with_read_ahead(mut self, bytes: usize) -> Self {
+        self.ahead_limit = bytes;
+        self
     }
 
     fn drain(&self) -> Result<(), Fault> {
         // Reads go on meanwhile. They get the same rows whether or not the store has the batch yet.
-        let buffer = self.buffer.upgradable_read();
-        if buffer.bytes > 0 {
-            self.store.write(buffer.to_batch())?;
-            let _freed_outside_the_lock =
-                std::mem::take(&mut *RwLockUpgradableReadGuard::upgrade(buffer));
+        let memory = self.memory.upgradable_read();
+        if memory.buffer.bytes > 0 {
+            self.store.write(memory.buffer.to_batch())?;
+            let mut memory = RwLockUpgradableReadGuard::upgrade(memory);
+            let written = std::mem::take(&mut memory.buffer);
+            memory.ahead.subtract(&written);
+            memory.version += 1;
+            // Readers need not wait while the rows are freed.
+            drop(memory);
         }
         Ok(())
     }
+
+    /// Keeps rows that were read from the store at `version`. Returns whether there is space for more.
+    fn keep_ahead(
+        &self,
+        version: u64,
+        family: Family,
+        keys: &[&[u8]],
+        rows: Vec<Option<Row>>,
+    ) -> bool {
+        let mut memory = self.memory.write();
+        for (key, row) in keys.iter().zip(rows) {
+            if memory.ahead.bytes >= self.ahead_limit {
+                return false;
+            }
+            if let Some(row) = row.filter(|_| memory.version == version) {
+                memory.ahead.keep(family, InlineKey::new(key), row);
+                memory.ahead_flushes = READ_AHEAD_FLUSHES;
+            }
+        }
+        true
+    }
+}
+
+/// Whether `batch` only adds many long-lived rows, such as schedules. The buffer would save nothing for them.
+fn is_bulk_load(batch: &WriteBatch) -> bool {
+    let mut rows = batch.ops.iter().map(|(_, _, row)| row.as_ref());
+    rows.len() >= BULK_ROWS && rows.all(|row| row.is_some_and(|row| !row.is_decoded()))
 }
 
 impl<S: StateStore> View for WriteBack<S> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        if let Some(value) = self.buffer.read().get(family, key) {
-            return Ok(value.map(<[u8]>::to_vec));
+        if let Some(row) = self.memory.read().get(family, key) {
+            return row.map(Row::to_vec).transpose();
         }
         self.store.get(family, key)
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        overlay::encode_all(&self.rows(family, keys)?)
+    }
+
+    fn row(&self, family: Family, key: &[u8]) -> Result<Option<Row>, Fault> {
+        if let Some(row) = self.memory.read().get(family, key) {
+            return Ok(row.cloned());
+        }
+        self.store.row(family, key)
+    }
+
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
         // The lock keeps a write from falling between two keys.
-        let buffer = self.buffer.read();
-        overlay::multi_get(&*self.store, family, keys, |key| buffer.get(family, key))
+        let memory = self.memory.read();
+        overlay::rows(&*self.store, family, keys, |key| memory.get(family, key))
     }
 
     fn scan(
@@ -132,27 +155,51 @@ impl<S: StateStore> View for WriteBack<S> {
 
 impl<S: StateStore> StateStore for WriteBack<S> {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
-        let mut new_keys = batch.new_keys.into_iter().peekable();
-        let mut buffer = self.buffer.write();
-        for (position, (family, key, value)) in batch.ops.into_iter().enumerate() {
-            let is_new = new_keys.next_if_eq(&position).is_some();
-            let value = value.map(Arc::from);
-            buffer.set(family, &key, Row { value, is_new });
+        if is_bulk_load(&batch) {
+            self.drain()?;
+            let memory = self.memory.upgradable_read();
+            if memory.ahead.bytes == 0 {
+                self.store.write(batch)?;
+                RwLockUpgradableReadGuard::upgrade(memory).version += 1;
+                return Ok(());
+            }
         }
-        let is_full = buffer.bytes > self.limit;
-        drop(buffer);
+        let mut memory = self.memory.write();
+        memory.buffer.write(batch);
+        let is_full = memory.buffer.bytes > self.limit;
+        drop(memory);
         if is_full { self.drain() } else { Ok(()) }
     }
 
     fn flush(&self) -> Result<(), Fault> {
         self.drain()?;
+        let mut memory = self.memory.write();
+        memory.ahead_flushes = memory.ahead_flushes.saturating_sub(1);
+        if memory.ahead_flushes == 0 {
+            memory.ahead = Buffer::default();
+        }
+        drop(memory);
         self.store.flush()
     }
 
+    fn read_ahead(&self, family: Family, mut keys: Vec<Vec<u8>>) -> Result<(), Fault> {
+        keys.sort_unstable();
+        keys.dedup();
+        for keys in keys.chunks(READ_AHEAD_KEYS) {
+            let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+            // The disk is read without the lock, so that apply does not wait for it.
+            let version = self.memory.read().version;
+            if !self.keep_ahead(version, family, &keys, self.store.rows(family, &keys)?) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn snapshot(&self) -> Arc<dyn View> {
-        let buffer = self.buffer.read();
+        let memory = self.memory.read();
         Arc::new(Snapshot {
-            buffer: buffer.clone(),
+            memory: memory.clone(),
             store: self.store.snapshot(),
         })
     }
@@ -167,10 +214,13 @@ impl<S: StateStore> StateStore for WriteBack<S> {
     }
 
     fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault> {
-        let mut buffer = self.buffer.write();
+        let mut memory = self.memory.write();
         // A failed install may leave either content, and the buffered rows belong only to the old one.
-        self.store.write(buffer.to_batch())?;
-        *buffer = Buffer::default();
+        self.store.write(memory.buffer.to_batch())?;
+        *memory = Memory {
+            version: memory.version + 1,
+            ..Memory::default()
+        };
         self.store.install(staged)
     }
 
@@ -180,21 +230,25 @@ impl<S: StateStore> StateStore for WriteBack<S> {
 }
 
 struct Snapshot {
-    buffer: Buffer,
+    memory: Memory,
     store: Arc<dyn View>,
 }
 
 impl View for Snapshot {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        match self.buffer.get(family, key) {
-            Some(value) => Ok(value.map(<[u8]>::to_vec)),
+        match self.memory.get(family, key) {
+            Some(row) => row.map(Row::to_vec).transpose(),
             None => self.store.get(family, key),
         }
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
-        overlay::multi_get(&*self.store, family, keys, |key| {
-            self.buffer.get(family, key)
+        overlay::encode_all(&self.rows(family, keys)?)
+    }
+
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        overlay::rows(&*self.store, family, keys, |key| {
+            self.memory.get(family, key)
         })
     }
 
@@ -208,8 +262,7 @@ impl View for Snapshot {
         if range.is_empty() {
             return Ok(());
         }
-        let rows = self.buffer.rows.get(family).range(InlineKey::bounds(range));
-        let rows = rows.map(|(key, row)| (key.bytes(), row.value.as_deref()));
+        let rows = self.memory.buffer.changes(family, range);
         overlay::scan(&*self.store, family, range, direction, rows, visit)
     }
 }

@@ -138,7 +138,13 @@ impl Sight<'_> {
         };
         let used = gate.used.and_then(|used| usize::try_from(used).ok());
         let shown = used.unwrap_or_default().min(BLOCKERS_SHOWN);
-        let holders = self.reader.leases.values().filter(fills_it).take(shown);
+        let holders = self
+            .reader
+            .leases
+            .values()
+            .map(AsRef::as_ref)
+            .filter(fills_it)
+            .take(shown);
         gate.blockers = holders.map(|lease| lease.execution.to_string()).collect();
         if let Some(detail) = gate.detail.as_mut().filter(|_| !gate.blockers.is_empty()) {
             detail.push_str(", by ");

@@ -306,8 +306,8 @@ impl ClaimServer {
         for key in waiter.earlier_leases(&reader) {
             match reader.execution(key.1, &key.0) {
                 Ok(Some(Found::Open(execution, Some(lease)))) => leases.push(Granted {
-                    lease: *lease,
-                    execution: *execution,
+                    lease: lease.into(),
+                    execution: execution.into(),
                 }),
                 Ok(_) => {}
                 Err(fault) => {

@@ -123,6 +123,7 @@ impl Leadership {
                 reply,
             } => leases::sign_off(&mut self.term, &worker, &scope, reply),
             Message::DuePage(page) => self.scheduler.take_due_page(page),
+            Message::BurstRead => self.scheduler.bursts.finish_read(),
             Message::LinePages(reading, pages) => {
                 self.claims.take_line_pages(&self.term, reading, pages)
             }

@@ -7,6 +7,7 @@ use crate::due_index::{DueIndex, Page, Scan};
 use crate::figures::LeaderMetric;
 use crate::firing::{self, Firing, Plotted, Task};
 use crate::inbox::{Message, Reply};
+use crate::leadership::bursts::Bursts;
 use crate::leadership::term::{Origin, Term};
 use crate::proposer::Queued;
 use punctual_base::ids::{ScheduleId, TenantNo};
@@ -24,6 +25,7 @@ pub(super) struct Scheduler {
     /// Ranges of timers that are still to be read from the store.
     scans: Vec<Scan>,
     reading: bool,
+    pub(super) bursts: Bursts,
     firing: Firing,
     plan_jobs: usize,
 }
@@ -34,6 +36,7 @@ impl Scheduler {
             due: DueIndex::new(now, resident.cluster.due_from, tick),
             scans: Vec::new(),
             reading: false,
+            bursts: Bursts::default(),
             firing: Firing::default(),
             plan_jobs: 0,
         }
@@ -147,7 +150,7 @@ impl Scheduler {
             self.scans.extend(self.due.begin_refill());
         }
         let Some(scan) = self.scans.pop() else {
-            return;
+            return self.bursts.read_next(term, &self.due);
         };
         self.reading = true;
         let replica = Arc::clone(&term.shared.replica);

@@ -5,6 +5,8 @@
 //! rules of [`punctual_base::record`].
 //! Invariants: a [`Refusal`] changed nothing. Losing an effect costs latency, never correctness.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::batch::BatchState;
@@ -123,9 +125,9 @@ pub enum GrantResult {
 /// A granted lease with what its worker is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
-    pub lease: Lease,
+    pub lease: Arc<Lease>,
     /// The execution as it was granted (payload inline or by reference).
-    pub execution: crate::execution::Execution,
+    pub execution: Arc<crate::execution::Execution>,
 }
 
 /// Why an execution was not granted.

@@ -215,7 +215,12 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
         "{results:?}"
     );
 
-    let leases: Vec<Lease> = replica.resident().leases.values().cloned().collect();
+    let leases: Vec<Lease> = replica
+        .resident()
+        .leases
+        .values()
+        .map(|it| Lease::clone(it))
+        .collect();
     let items = leases.iter().map(item_of).collect();
     let expire = Command::Lease(LeaseCommand::Expire(ExpireLeases { items }));
     let ended = apply(&replica, &mut last, now, vec![office, expire]);

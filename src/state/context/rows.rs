@@ -1,5 +1,7 @@
 //! Rows of the store, typed: read and written through the entry's overlay.
 
+use std::sync::Arc;
+
 use super::Context;
 use crate::history;
 use punctual_base::fault::Fault;
@@ -7,7 +9,7 @@ use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::execution::FinalExecution;
 use punctual_model::retention::RetentionClass;
 use punctual_store::value::{self, Stored};
-use punctual_store::{Family, View};
+use punctual_store::{Family, Hot, Row, View};
 
 impl Context<'_> {
     /// Reads and decodes a row as the entry so far leaves it.
@@ -15,10 +17,7 @@ impl Context<'_> {
     /// # Errors
     /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn get<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
-        self.txn
-            .get(family, key)?
-            .map(|bytes| value::decode(&bytes))
-            .transpose()
+        self.txn.decode(family, key)
     }
 
     /// A final execution with its class and bucket of history.
@@ -51,6 +50,15 @@ impl Context<'_> {
     /// [`Fault::Invariant`] for a value over the bound.
     pub fn put<T: Stored>(&mut self, family: Family, key: Vec<u8>, row: &T) -> Result<(), Fault> {
         self.txn.put(family, key, value::encode(row)?);
+        Ok(())
+    }
+
+    /// [`Self::put`] for a live row that will soon be read or replaced. It stays decoded in memory.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn put_hot<T: Hot>(&mut self, key: Vec<u8>, row: T) -> Result<(), Fault> {
+        self.txn.put(Family::Live, key, Row::hot(Arc::new(row))?);
         Ok(())
     }
 

@@ -96,12 +96,7 @@ fn replayed(
                 apply_batch(state, &overlay, at, &codec::decode(&bytes)?)?.writes
             }
         };
-        for (family, key, value) in writes.ops {
-            match value {
-                Some(value) => overlay.put(family, key, value),
-                None => overlay.delete(family, key),
-            }
-        }
+        overlay.write(writes);
     }
     Ok(Some(Arc::new(overlay)))
 }

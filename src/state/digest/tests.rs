@@ -33,7 +33,7 @@ fn of(world: &World) -> Vec<Digest> {
 }
 
 fn write(world: &World, family: Family, key: &[u8], value: Option<Vec<u8>>) {
-    let ops = vec![(family, key.to_vec(), value)];
+    let ops = vec![(family, key.to_vec().into(), value.map(Into::into))];
     world
         .store
         .write(WriteBatch {
@@ -134,8 +134,8 @@ fn the_weekly_one_finds_a_damaged_table_that_nobody_asks_for() {
         let noise = (0..40).flat_map(|i| xxh3_64_with_seed(&[i], n).to_be_bytes());
         (
             Family::Body,
-            n.to_be_bytes().to_vec(),
-            Some(noise.collect()),
+            n.to_be_bytes().to_vec().into(),
+            Some(noise.collect::<Vec<_>>().into()),
         )
     };
     let (store, ops) = (open(), (0..1_000).map(row).collect());

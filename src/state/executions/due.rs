@@ -134,5 +134,5 @@ fn ripen(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Faul
     let line_at = execution.next_attempt_at.unwrap_or(execution.due_at);
     context.offer(&mut execution, line_at)?;
     let row = keys::execution(execution.tenant, &execution.id);
-    context.put(Family::Live, row, &execution)
+    context.put_hot(row, execution)
 }

@@ -35,7 +35,7 @@ pub(crate) fn look(context: &mut Context<'_>, key: &LeaseKey) -> Result<(), Faul
     let Some(overdue_at) = lease.overdue_at.filter(|at| *at <= context.now) else {
         return Ok(());
     };
-    let mut lease: Lease = lease.clone();
+    let mut lease = Lease::clone(lease);
     let row = lease_end::leased_row(context, lease.tenant, &lease.execution)?;
     let elapsed = context.now.since(lease.granted_at);
     let occasion = Occasion {

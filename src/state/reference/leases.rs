@@ -143,8 +143,8 @@ impl Model {
         open.row.due_key = None;
         open.row.parked = false;
         Ok(Granted {
-            lease,
-            execution: open.row.clone(),
+            lease: lease.into(),
+            execution: open.row.clone().into(),
         })
     }
 

@@ -131,7 +131,7 @@ impl<S: StateStore> Bench<S> {
                     panic!("a grant is answered by items");
                 };
                 leases.extend(results.into_iter().map(|result| match result {
-                    GrantResult::Granted(granted) => granted.lease,
+                    GrantResult::Granted(granted) => (*granted.lease).clone(),
                     refused => panic!("{refused:?}"),
                 }));
             }

@@ -66,7 +66,9 @@ fn problems(world: &World) -> Vec<String> {
 
 fn write(world: &World, family: Family, key: &[u8], row: Option<Vec<u8>>) {
     let mut batch = WriteBatch::default();
-    batch.ops.push((family, key.to_vec(), row));
+    batch
+        .ops
+        .push((family, key.to_vec().into(), row.map(Into::into)));
     world.store.write(batch).expect("writes");
 }
 

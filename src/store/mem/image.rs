@@ -24,11 +24,14 @@ pub(super) type Rows = OrdMap<Bytes, Bytes>;
 pub(super) type Op = (Family, Bytes, Option<Bytes>);
 
 /// A batch whose bytes can be shared between the pending list and the image.
-pub(super) fn share(batch: WriteBatch) -> Vec<Op> {
+pub(super) fn share(batch: WriteBatch) -> Result<Vec<Op>, Fault> {
     batch
         .ops
         .into_iter()
-        .map(|(family, key, value)| (family, key.into(), value.map(Bytes::from)))
+        .map(|(family, key, value)| {
+            let value = value.map(crate::Row::into_checked_bytes).transpose()?;
+            Ok((family, Bytes::from(&*key), value))
+        })
         .collect()
 }
 

@@ -86,7 +86,7 @@ fn scan(view: &dyn View, range: &KeyRange, direction: Direction, limit: usize) -
 }
 
 fn put(txn: &mut Txn<'_>, key: &str, value: &str) {
-    txn.put(Family::Live, key.into(), value.into());
+    txn.put(Family::Live, key.into(), Vec::from(value));
 }
 
 fn delete(txn: &mut Txn<'_>, key: &str) {
@@ -209,13 +209,12 @@ fn the_batch_holds_the_final_value_of_each_key_in_order() {
     delete(&mut txn, "a");
     txn.put(Family::Meta, b"m".to_vec(), b"1".to_vec());
     assert_eq!(txn.touched_count(), 4);
-    let expected = vec![
-        (Family::Meta, b"m".to_vec(), Some(b"1".to_vec())),
-        (Family::Live, b"a".to_vec(), None),
-        (Family::Live, b"b".to_vec(), Some(b"2".to_vec())),
-        (Family::Keys, b"k".to_vec(), Some(b"1".to_vec())),
-    ];
-    assert_eq!(txn.into_batch().ops, expected);
+    let mut expected = WriteBatch::default();
+    expected.put(Family::Meta, b"m".to_vec(), b"1".to_vec());
+    expected.delete(Family::Live, b"a".to_vec());
+    expected.put(Family::Live, b"b".to_vec(), b"2".to_vec());
+    expected.put(Family::Keys, b"k".to_vec(), b"1".to_vec());
+    assert_eq!(txn.into_batch(), expected);
 }
 
 type Change = (Vec<u8>, Option<Vec<u8>>);

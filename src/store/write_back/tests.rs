@@ -4,7 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::conformance::{Subject, contents, puts, scan};
-use crate::{MemStore, Txn, conformance_suite};
+use crate::{MemStore, Txn, conformance_suite, value};
+use punctual_base::time::Timestamp;
+use punctual_model::schedule::ScheduleStatus;
 
 fn buffered(limit: usize) -> WriteBack<MemStore> {
     WriteBack::new(Arc::default(), limit)
@@ -58,7 +60,10 @@ fn a_full_buffer_goes_to_the_store_in_one_batch() {
     store
         .write(puts(Family::Body, &[(b"b", &[0; 4_096])]))
         .unwrap();
-    assert_eq!((store.store.unflushed(), store.buffer.read().bytes), (1, 0));
+    assert_eq!(
+        (store.store.unflushed(), store.memory.read().buffer.bytes),
+        (1, 0)
+    );
     assert_eq!(contents(&*store.store).len(), 2);
 }
 
@@ -70,8 +75,129 @@ fn the_store_of_the_tests_rejects_an_insert_of_a_key_that_exists() {
     assert!(matches!(insert(), Err(Fault::Invariant(_))));
 }
 
+fn status(number: u8) -> Arc<ScheduleStatus> {
+    Arc::new(ScheduleStatus::new(Timestamp::from_millis(number.into())))
+}
+
+fn shared(store: &impl StateStore, key: u8) -> Option<Arc<ScheduleStatus>> {
+    let mut row = None;
+    change(store, |txn| row = txn.share(Family::Live, &[key]).unwrap()).unwrap();
+    row
+}
+
+#[test]
+fn a_hot_row_is_decoded_once_and_written_only_if_it_changed() {
+    let (store, written) = (buffered(4_096), status(7));
+    let row = Row::hot(Arc::clone(&written)).unwrap();
+    change(&store, |txn| txn.put(Family::Live, vec![1], row)).unwrap();
+    assert!(Arc::ptr_eq(&shared(&store, 1).unwrap(), &written));
+    store.flush().unwrap();
+
+    let read = shared(&store, 1).unwrap();
+    assert_eq!(read, written);
+    assert!(Arc::ptr_eq(&shared(&store, 1).unwrap(), &read));
+    assert_eq!(store.memory.read().buffer.to_batch().ops, []);
+}
+
+#[test]
+fn a_large_hot_row_is_encoded_at_once() {
+    let mut large = status(7);
+    Arc::make_mut(&mut large).ran = vec![Default::default(); 2_000];
+    assert!(!Row::hot(large).unwrap().is_decoded());
+}
+
+/// Sets all keys of one byte to `value`.
+fn bulk_load(store: &impl StateStore, value: u8) {
+    change(store, |txn| {
+        (0..=u8::MAX).for_each(|key| txn.put(Family::Live, vec![key], vec![value]))
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_bulk_load_bypasses_the_buffer_and_replaces_rows_in_memory() {
+    let store = buffered(1 << 20);
+    store.write(puts(Family::Live, &[(b"a", b"old")])).unwrap();
+    bulk_load(&store, 1);
+    assert_eq!(contents(&*store.store).len(), BULK_ROWS);
+    assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![1]));
+    store.read_ahead(Family::Live, vec![b"a".into()]).unwrap();
+    bulk_load(&store, 2);
+    assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
+}
+
+#[test]
+fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
+    let store = buffered(4_096).with_read_ahead(2_000);
+    bulk_load(&store, 1);
+    let keys = || (0..=u8::MAX).map(|key| vec![key]);
+    store
+        .read_ahead(Family::Live, keys().rev().collect())
+        .unwrap();
+    // A change behind the buffer shows which reads reach the store.
+    bulk_load(&*store.store, 2);
+    let in_memory = || {
+        keys()
+            .filter(|key| store.get(Family::Live, key).unwrap() == Some(vec![1]))
+            .count()
+    };
+    assert!((5..20).contains(&in_memory()));
+    (0..READ_AHEAD_FLUSHES).for_each(|_| store.flush().unwrap());
+    assert_eq!(in_memory(), 0);
+}
+
+#[test]
+fn a_row_that_changes_while_it_is_read_ahead_is_not_kept() {
+    for is_bulk in [false, true] {
+        let store = buffered(0).with_read_ahead(4_096);
+        bulk_load(&store, 1);
+        let version = store.memory.read().version;
+        let outdated = store.rows(Family::Live, &[b"a"]).unwrap();
+        match is_bulk {
+            true => bulk_load(&store, 2),
+            false => store.write(puts(Family::Live, &[(b"a", &[2])])).unwrap(),
+        }
+        store.keep_ahead(version, Family::Live, &[b"a"], outdated);
+        assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn decoded_rows_and_rows_that_are_read_ahead_change_no_result(
+        limit in 0_usize..10_000,
+        writes in prop::collection::vec(prop::collection::vec((0..7, 0_u8..8, any::<u8>()), 1..6), 1..60),
+    ) {
+        let (store, plain) = (buffered(limit), MemStore::new());
+        let keys: [&[u8]; 8] = [&[0], &[1], &[2], &[3], &[4], &[5], &[6], &[7]];
+        for ops in writes {
+            let apply = |txn: &mut Txn<'_>| {
+                for &(op, key, number) in &ops {
+                    let (key, row) = (vec![key], status(number));
+                    match op {
+                        0 | 1 if !txn.contains(Family::Live, &key).unwrap() => txn.insert(Family::Live, key, value::encode(&*row).unwrap()),
+                        0 => txn.put(Family::Live, key, value::encode(&*row).unwrap()),
+                        1 => txn.put(Family::Live, key, Row::hot(row).unwrap()),
+                        2 => txn.delete(Family::Live, key),
+                        3 => store.read_ahead(Family::Live, vec![key]).unwrap(),
+                        // Another thread flushes while an entry is applied.
+                        4 if number < 64 => store.flush().unwrap(),
+                        _ => drop(txn.share::<ScheduleStatus>(Family::Live, &key).unwrap()),
+                    }
+                }
+            };
+            let (snapshot, before) = (store.snapshot(), plain.multi_get(Family::Live, &keys).unwrap());
+            change(&store, apply).unwrap();
+            change(&plain, apply).unwrap();
+            prop_assert_eq!(snapshot.multi_get(Family::Live, &keys).unwrap(), before);
+            prop_assert_eq!(store.rows(Family::Live, &keys).unwrap(), plain.rows(Family::Live, &keys).unwrap());
+            prop_assert_eq!(contents(&store), contents(&plain));
+        }
+        store.flush().unwrap();
+        prop_assert_eq!(contents(&*store.store), contents(&plain));
+    }
 
     #[test]
     fn inserts_and_deletes_give_the_same_rows_wherever_the_buffer_fills(

@@ -132,7 +132,7 @@ impl Seen {
                         counters.add("grants_refused", 1);
                         continue;
                     };
-                    let lease = &granted.lease;
+                    let lease = &*granted.lease;
                     counters.add("granted", 1);
                     self.grant(lease, live.insert(lease.execution.clone(), lease.clone()));
                 }

@@ -1,0 +1,163 @@
+//! The value of a row in memory, encoded or decoded.
+//!
+//! Invariant: decoding an encoded row gives the same row again, so apply has the same result with either form.
+
+mod hot;
+
+use std::any::Any;
+use std::borrow::Cow;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use crate::value::{self, Stored};
+use punctual_base::fault::Fault;
+use punctual_base::record;
+
+pub use hot::Hot;
+
+/// A larger row is encoded at once, so that an error about its size belongs to the command that wrote it.
+const DECODED_BYTES_MAX: u16 = 16 << 10;
+
+/// Clones share the content.
+#[derive(Clone, Debug)]
+pub struct Row(Form);
+
+#[derive(Clone, Debug)]
+enum Form {
+    Encoded(Arc<[u8]>),
+    /// With its memory in bytes.
+    Decoded(Arc<dyn Decoded>, u16),
+}
+
+/// [`Hot`] as a trait object.
+trait Decoded: Any + Debug + Send + Sync {
+    fn encode(&self) -> Result<Vec<u8>, Fault>;
+    fn equals(&self, encoded: &[u8]) -> bool;
+}
+
+impl<T: Hot> Decoded for T {
+    fn encode(&self) -> Result<Vec<u8>, Fault> {
+        value::encode(self)
+    }
+
+    fn equals(&self, encoded: &[u8]) -> bool {
+        value::decode::<T>(encoded).is_ok_and(|row| row == *self)
+    }
+}
+
+impl Row {
+    /// Keeps `row` decoded if it is small, and encodes it otherwise.
+    ///
+    /// # Errors
+    /// As [`value::encode`].
+    pub fn hot<T: Hot>(row: Arc<T>) -> Result<Self, Fault> {
+        match decoded_bytes(&*row) {
+            Some(bytes) => Ok(Self(Form::Decoded(row, bytes))),
+            None => value::encode(&*row).map(Self::from),
+        }
+    }
+
+    /// Replaces a stored row with `decoded`, its content, if that is small.
+    pub(crate) fn with_decoded<T: Hot>(self, decoded: &Arc<T>) -> Self {
+        // A row of an earlier format would get other bytes when it is encoded again.
+        let is_current =
+            matches!(&self.0, Form::Encoded(bytes) if bytes.first() == Some(&record::FORMAT));
+        match decoded_bytes(&**decoded).filter(|_| is_current) {
+            Some(bytes) => Self(Form::Decoded(Arc::<T>::clone(decoded), bytes)),
+            None => self,
+        }
+    }
+
+    /// The bytes that the store has, or will have, for this row.
+    ///
+    /// # Errors
+    /// As [`value::encode`].
+    pub fn encoded(&self) -> Result<Cow<'_, [u8]>, Fault> {
+        match &self.0 {
+            Form::Encoded(bytes) => Ok(Cow::Borrowed(bytes)),
+            Form::Decoded(row, _) => row.encode().map(Cow::Owned),
+        }
+    }
+
+    /// A copy that the caller may change.
+    ///
+    /// # Errors
+    /// As [`value::decode`].
+    pub fn decode<T: Stored>(&self) -> Result<T, Fault> {
+        if let Form::Decoded(row, _) = &self.0
+            && let Some(row) = (&**row as &dyn Any).downcast_ref::<T>()
+        {
+            return Ok(row.clone());
+        }
+        value::decode(&self.encoded()?)
+    }
+
+    /// [`Self::decode`] without a copy if the row is decoded already.
+    ///
+    /// # Errors
+    /// As [`value::decode`].
+    pub fn share<T: Hot>(&self) -> Result<Arc<T>, Fault> {
+        if let Form::Decoded(row, _) = &self.0
+            && let Ok(row) = (Arc::clone(row) as Arc<dyn Any + Send + Sync>).downcast()
+        {
+            return Ok(row);
+        }
+        value::decode(&self.encoded()?).map(Arc::new)
+    }
+
+    /// An estimate in bytes, at least the length of [`Self::encoded`].
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        match &self.0 {
+            Form::Encoded(bytes) => bytes.len(),
+            Form::Decoded(_, bytes) => usize::from(*bytes),
+        }
+    }
+
+    pub(crate) const fn is_decoded(&self) -> bool {
+        matches!(self.0, Form::Decoded(..))
+    }
+
+    pub(crate) fn to_vec(&self) -> Result<Vec<u8>, Fault> {
+        self.encoded().map(Cow::into_owned)
+    }
+
+    /// [`Self::encoded`] for the store of the tests, which also checks the invariant and the estimate of memory.
+    pub(crate) fn into_checked_bytes(self) -> Result<Arc<[u8]>, Fault> {
+        let (row, memory) = match self.0 {
+            Form::Encoded(bytes) => return Ok(bytes),
+            Form::Decoded(row, memory) => (row, usize::from(memory)),
+        };
+        let bytes = row.encode()?;
+        if bytes.len() > memory || !row.equals(&bytes) {
+            return Err(Fault::invariant(format!(
+                "a row changes when it is encoded, or exceeds its estimate of {memory} bytes: {row:?}"
+            )));
+        }
+        Ok(bytes.into())
+    }
+}
+
+/// The memory of `row`, or `None` if it must not stay decoded.
+fn decoded_bytes<T: Hot>(row: &T) -> Option<u16> {
+    let bytes = u16::try_from(size_of::<T>() + row.heap_bytes()?).ok()?;
+    (bytes <= DECODED_BYTES_MAX).then_some(bytes)
+}
+
+impl From<Vec<u8>> for Row {
+    fn from(bytes: Vec<u8>) -> Self {
+        // The default needs no allocation, and all rows of the due index are empty.
+        Self(Form::Encoded(match bytes.is_empty() {
+            true => Arc::default(),
+            false => bytes.into(),
+        }))
+    }
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.encoded().ok() == other.encoded().ok()
+    }
+}
+
+impl Eq for Row {}

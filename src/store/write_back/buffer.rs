@@ -1,0 +1,119 @@
+//! The rows that [`WriteBack`](super::WriteBack) holds in memory.
+
+use imbl::OrdMap;
+
+use crate::overlay::PendingRow;
+use crate::{Family, InlineKey, KeyRange, PerFamily, Row, WriteBatch};
+
+/// The memory of a row without its content, in a map node that is half full.
+const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, Slot)>();
+
+/// What the store behind the buffer has under a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InStore {
+    /// So deleting the row needs no write.
+    Nothing,
+    /// So the row needs no write.
+    Same,
+    Unknown,
+}
+
+#[derive(Clone)]
+struct Slot {
+    /// `None` is a delete.
+    row: Option<Row>,
+    in_store: InStore,
+}
+
+fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
+    SLOT_BYTES + key.heap_bytes() + row.map_or(0, Row::memory)
+}
+
+/// The maps are persistent, so a snapshot copies no rows.
+#[derive(Clone, Default)]
+pub(super) struct Buffer {
+    slots: PerFamily<OrdMap<InlineKey, Slot>>,
+    pub(super) bytes: usize,
+}
+
+impl Buffer {
+    pub(super) fn write(&mut self, batch: WriteBatch) {
+        for (family, key, row) in batch.unchanged {
+            self.keep(family, key, row);
+        }
+        let mut new_keys = batch.new_keys.into_iter().peekable();
+        for (position, (family, key, row)) in batch.ops.into_iter().enumerate() {
+            let in_store = match new_keys.next_if_eq(&position) {
+                Some(_) => InStore::Nothing,
+                None => InStore::Unknown,
+            };
+            self.set(family, key, Slot { row, in_store });
+        }
+    }
+
+    /// Holds `row`, which must equal what a read of `key` returns.
+    pub(super) fn keep(&mut self, family: Family, key: InlineKey, row: Row) {
+        let (row, in_store) = (Some(row), InStore::Same);
+        self.set(family, key, Slot { row, in_store });
+    }
+
+    fn set(&mut self, family: Family, key: InlineKey, mut slot: Slot) {
+        let slots = self.slots.get_mut(family);
+        if let Some(old) = slots.get(&key) {
+            self.bytes -= memory(&key, old.row.as_ref());
+            if old.in_store != InStore::Same {
+                slot.in_store = old.in_store;
+            }
+        }
+        if slot.in_store == InStore::Nothing && slot.row.is_none() {
+            slots.remove(&key);
+        } else {
+            self.bytes += memory(&key, slot.row.as_ref());
+            slots.insert(key, slot);
+        }
+    }
+
+    /// Forgets every key that `other` has.
+    pub(super) fn subtract(&mut self, other: &Self) {
+        for (family, theirs) in other.slots.iter() {
+            let slots = self.slots.get_mut(family);
+            if slots.is_empty() {
+                continue;
+            }
+            for key in theirs.keys() {
+                if let Some(old) = slots.remove(key) {
+                    self.bytes -= memory(key, old.row.as_ref());
+                }
+            }
+        }
+    }
+
+    /// `None` if the store must be read.
+    pub(super) fn get(&self, family: Family, key: &InlineKey) -> Option<Option<&Row>> {
+        Some(self.slots.get(family).get(key)?.row.as_ref())
+    }
+
+    /// The rows in `range` that may differ from the store's.
+    pub(super) fn changes(
+        &self,
+        family: Family,
+        range: &KeyRange,
+    ) -> impl DoubleEndedIterator<Item = PendingRow<'_>> {
+        let slots = self.slots.get(family).range(InlineKey::bounds(range));
+        let changed = slots.filter(|(_, slot)| slot.in_store != InStore::Same);
+        changed.map(|(key, slot)| (key, slot.row.as_ref()))
+    }
+
+    pub(super) fn to_batch(&self) -> WriteBatch {
+        let (mut batch, all) = (WriteBatch::default(), KeyRange::prefix(&[]));
+        let count = self.slots.iter().map(|(_, slots)| slots.len()).sum();
+        batch.ops.reserve(count);
+        for family in Family::ALL {
+            let changes = self.changes(family, &all);
+            batch
+                .ops
+                .extend(changes.map(|(key, row)| (family, key.clone(), row.cloned())));
+        }
+        batch
+    }
+}
