@@ -233,7 +233,15 @@ impl Api {
                 }
                 let share = call.rights.share.as_ref().filter(|_| waits);
                 let _waiting = self.shares.waiting.take_share(share)?;
-                self.execute(route, call).await
+                let result = self.execute(route, call).await;
+                if matches!(&result, Err(error) if error.code == Code::UpgradeUnfinished) {
+                    // A leader that is cut off does not know whether its successor has finished the upgrade.
+                    self.consensus.read_barrier().await?;
+                    if !self.consensus.status().is_leader() {
+                        return Err(self.no_leader());
+                    }
+                }
+                result
             }
             _ if origin == Origin::Peer => Err(self.no_leader()),
             _ => Box::pin(self.pass_on(&call, waits)).await,

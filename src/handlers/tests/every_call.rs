@@ -128,3 +128,18 @@ async fn reasons_are_bounded() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_confirmed_leader_says_that_an_upgrade_is_unfinished() {
+    let node = Node::leading();
+    node.cluster.others_read(&[2]);
+    let create = || node.ask("POST", "/v1/tenants/default/batches", "{}");
+    assert_eq!(create().await.must(409).code(), "upgrade_unfinished");
+
+    *node.consensus.barrier.lock() = Some(punctual_raft::BarrierError::NoQuorum);
+    assert_eq!(create().await.must(503).code(), "no_quorum");
+
+    *node.consensus.barrier.lock() = None;
+    node.consensus.status.lock().role = punctual_raft::Role::Follower;
+    assert_eq!(create().await.must(503).code(), "no_leader");
+}
