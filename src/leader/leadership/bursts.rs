@@ -1,7 +1,7 @@
 //! Reads the rows of a burst shortly before it is due.
 //!
-//! Among millions of schedules, each row of a burst is in a block of its own. Reading these blocks costs more than firing,
-//! and together they exceed the block cache.
+//! Among millions of schedules, each row of a burst is in a block of its own. Reading these blocks delays firing, and
+//! together they exceed the block cache.
 
 use std::sync::Arc;
 
