@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import argparse
 import functools
-import importlib
 import logging
 import os
 import signal
 import sys
 from collections.abc import Sequence
+from typing import Callable
 
-from . import outbox
+from . import _django_hooks, outbox
 from ._processes import ProcessRunner
 from ._runner import Handlers
 from .app import App
 from .errors import Error
+from .worker import Worker
 
 
 class _UsageError(Exception):
@@ -48,6 +49,15 @@ def _parser() -> argparse.ArgumentParser:
     for command in (worker, sync):
         command.add_argument("app", metavar="MODULE:APP", help="where the App is, such as shop.tasks:app")
 
+    add_worker_arguments(worker)
+    add_sync_arguments(sync)
+    relay.add_argument("database", nargs="?", default="", help="a connection string (default: the PG* variables)")
+    relay.add_argument("--table", default=outbox.TABLE, help=f"the outbox table (default: {outbox.TABLE})")
+    return parser
+
+
+def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
+    """Shared with `manage.py punctual_worker`."""
     add = worker.add_argument
     add(
         "--queue",
@@ -70,12 +80,11 @@ def _parser() -> argparse.ArgumentParser:
     )
     add("--no-sync", action="store_true", help="do not write the periodic tasks to the server")
 
+
+def add_sync_arguments(sync: argparse.ArgumentParser) -> None:
+    """Shared with `manage.py punctual_sync`."""
     sync.add_argument("--prune", action="store_true", help="delete this app's schedules that are no longer in the code")
     sync.add_argument("--force", action="store_true", help="also overwrite schedules from a newer deploy or another source")
-
-    relay.add_argument("database", nargs="?", default="", help="a connection string (default: the PG* variables)")
-    relay.add_argument("--table", default=outbox.TABLE, help=f"the outbox table (default: {outbox.TABLE})")
-    return parser
 
 
 def _positive(text: str) -> int:
@@ -103,7 +112,7 @@ def _load(target: str, log_level: str) -> App:
     if os.getcwd() not in sys.path:
         sys.path.insert(0, os.getcwd())
     try:
-        module = importlib.import_module(name)
+        module = _django_hooks.import_tasks(name)
     except ModuleNotFoundError as error:
         if not f"{name}.".startswith(f"{error.name}."):
             raise
@@ -120,7 +129,12 @@ def _load_handlers(target: str, log_level: str) -> Handlers:
 
 
 def _worker(arguments: argparse.Namespace) -> None:
-    app = _load(arguments.app, arguments.log_level)
+    load = functools.partial(_load_handlers, arguments.app, arguments.log_level)
+    make_worker(_load(arguments.app, arguments.log_level), arguments, load).run()
+
+
+def make_worker(app: App, arguments: argparse.Namespace, load: Callable[[], Handlers]) -> Worker:
+    """`load` runs in each child process, and must be picklable."""
     try:
         worker = app.worker(
             arguments.queue,
@@ -134,13 +148,15 @@ def _worker(arguments: argparse.Namespace) -> None:
     except ValueError as error:
         raise _UsageError(error) from error
     if arguments.processes:
-        load = functools.partial(_load_handlers, arguments.app, arguments.log_level)
         worker._runner = ProcessRunner(load, arguments.processes, arguments.stop_grace, worker._crash)
-    worker.run()
+    return worker
 
 
 def _sync(arguments: argparse.Namespace) -> None:
-    app = _load(arguments.app, arguments.log_level)
+    run_sync(_load(arguments.app, arguments.log_level), arguments)
+
+
+def run_sync(app: App, arguments: argparse.Namespace) -> None:
     try:
         outcomes = app.sync_schedules(prune=arguments.prune, force=arguments.force)
     except ValueError as error:

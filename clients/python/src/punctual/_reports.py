@@ -45,7 +45,7 @@ def failure(job: Job, error: BaseException) -> Report:
     described = {
         "type": _cut(type(error).__name__, 128),
         "message": _cut(_message(error) or job.stop_reason or "", _MESSAGE_BYTES_MAX),
-        "details": {"stack": stack},
+        "details": {"stack": stack, "class": _cut(f"{type(error).__module__}.{type(error).__qualname__}", 256)},
     }
     retry_in_ms = _millis(error, 2_592_000) if isinstance(error, RetryIn) else None
     retryable = not isinstance(error, NotRetryable)

@@ -12,7 +12,7 @@ from contextvars import Context
 from queue import SimpleQueue
 from typing import Any, Callable, Protocol
 
-from . import _reports
+from . import _django_hooks, _reports
 from ._reports import Report
 from .job import Job, _current
 
@@ -168,6 +168,7 @@ class LocalRunner:
                 self._wait_for(_cancellable(job, result)) if result is not None and inspect.isawaitable(result) else result
             )
 
+        _django_hooks.refresh_connections()
         try:
             if is_async:
                 result = self._wait_for(_cancellable(job, self._handlers.call_async(job, function)))
@@ -175,6 +176,8 @@ class LocalRunner:
                 result = Context().run(self._handlers.call, job, call)
         except BaseException as error:  # even SystemExit ends only this attempt
             return _reports.failure(job, error)
+        finally:
+            _django_hooks.refresh_connections()
         return _reports.success(job, result)
 
     def _spawn(self, job: Job, function: Function, finish: Finish) -> None:
@@ -247,6 +250,6 @@ async def _cancellable(job: Job, work: Awaitable[Any]) -> Any:
     if job.stop_reason is not None:
         cancel()
     try:
-        return await work
+        return await _django_hooks.with_own_connections(work)
     finally:
         job._on_stop = None
