@@ -7,6 +7,8 @@ import sys
 import typing
 
 MODULES = ["punctual", "punctual.calls", "punctual.client", "punctual.worker"]
+# Only the classes and functions that these modules define are public, not those that they import.
+DEFINING_MODULES = ["punctual.batch", "punctual.outbox", "punctual.submission", "punctual.testing"]
 
 
 def parameters(function):
@@ -18,9 +20,14 @@ def parameters(function):
 
 def instances():
     import punctual
+    import punctual.testing
 
     lease = {"payload": None, "execution_id": "e", "attempt": 1, "fencing_token": 1, "expires_in_ms": 1, "deadline_at": None}
+    app = punctual.App(client=punctual.testing.FakeClient())
+    task = app.task(name="t")(lambda: None)
     return [
+        app, app.client, task, task.prepare(), task.enqueue(), punctual.AsyncClient(),
+        punctual.BatchError([punctual.Error()]),
         punctual.Client(), punctual.Worker("q"), punctual.Job(lease, 0, None, 1), punctual.Refused(400, {}),
         punctual.Unavailable(""), punctual.RetryIn(1), punctual.GiveBack(), punctual.client.Backoff(),
     ]  # fmt: skip
@@ -33,22 +40,22 @@ def describe_class(kind, examples):
     attributes = {name for one in examples if type(one) is kind for name in dir(one) if not name.startswith("_")}
     methods = {name: parameters(member) for name, member in members if name == "__init__" or not name.startswith("_")}
     return {
-        "bases": [base.__name__ for base in kind.__mro__[1:-1]],
+        "bases": [base.__name__ for base in kind.__mro__[1:-1] if "._" not in f"{base.__module__}.{base.__name__}"],
         "methods": methods,
         "attributes": sorted(attributes - methods.keys() - set(dir(Exception))),
     }
 
 
 def describe():
-    api, examples, described = {}, instances(), set()
-    for module in map(importlib.import_module, MODULES):
+    api, examples = {}, instances()
+    for module in map(importlib.import_module, MODULES + DEFINING_MODULES):
         for name, value in sorted(vars(module).items()):
             place = f"{module.__name__}.{name}"
-            if name.startswith("_"):
+            is_imported = getattr(value, "__module__", None) != module.__name__
+            if name.startswith("_") or (module.__name__ in DEFINING_MODULES and is_imported):
                 continue
             if inspect.isclass(value) and value.__module__.startswith("punctual"):
-                api[place] = {} if value in described else describe_class(value, examples)
-                described.add(value)
+                api[place] = describe_class(value, examples)
             elif inspect.isfunction(value) and value.__module__.startswith("punctual"):
                 api[place] = {"methods": {"": parameters(value)}}
             elif typing.get_origin(value) is typing.Literal:
@@ -61,5 +68,12 @@ def describe():
 
 
 if __name__ == "__main__":
-    lines = [f"{json.dumps(name)}: {json.dumps(entry)}" for name, entry in sorted(describe().items())]
+    lines, seen = [], set()
+    for place, entry in sorted(describe().items()):
+        module, _, name = place.rpartition(".")
+        if name in getattr(sys.modules[module], "__all__", [name]):
+            # A class that several modules export is recorded in full only once.
+            text = json.dumps(entry)
+            lines.append(f"{json.dumps(place)}: {'{}' if (name, text) in seen else text}")
+            seen.add((name, text))
     sys.stdout.write("{\n" + ",\n".join(lines) + "\n}\n")

@@ -3,6 +3,7 @@
 import inspect
 import json
 import re
+import typing
 
 import pytest
 from conftest import HERE
@@ -10,7 +11,7 @@ from public_api import describe
 
 
 def parsed(text):
-    scope = {}
+    scope = {"typing": typing}
     exec(f"def function{text}: pass", scope)
     return inspect.signature(scope["function"]).parameters
 
@@ -48,8 +49,9 @@ def breaks(released, current):
     return found
 
 
-def test_the_released_api_is_intact():
-    assert breaks(json.loads((HERE / "public_api_0_1_0.json").read_text()), describe()) == []
+@pytest.mark.parametrize("release", ["0_1_0", "0_2_0"])
+def test_the_released_api_is_intact(release):
+    assert breaks(json.loads((HERE / f"public_api_{release}.json").read_text()), describe()) == []
 
 
 @pytest.mark.parametrize(

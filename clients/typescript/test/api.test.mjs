@@ -45,13 +45,19 @@ function declarations(text, name) {
   return join(directory, `${name}.d.mts`);
 }
 const edits = [...additions, ...breaks];
-const [library, ...samples] = breakingChanges([
-  ["api/released/index.d.ts", "../dist/index.d.ts"].map((path) => fileURLToPath(new URL(path, import.meta.url))),
+const entryPoints = [
+  ["api/released/index.d.ts", "../dist/index.d.ts"],
+  ["api/released/0.2.0/index.d.ts", "../dist/index.d.ts"],
+  ["api/released/0.2.0/testing.d.ts", "../dist/testing.d.ts"],
+];
+const samples = breakingChanges([
+  ...entryPoints.map((pair) => pair.map((path) => fileURLToPath(new URL(path, import.meta.url)))),
   ...edits.map(([from, to], i) => [declarations(SAMPLE, "sample"), declarations(SAMPLE.replace(from, to), i)]),
 ]);
+const library = samples.splice(0, entryPoints.length);
 
-test("the public API of release 0.1.0 is still there", () => {
-  assert.deepEqual(library, []);
+test("the public APIs of releases 0.1.0 and 0.2.0 are still there", () => {
+  assert.deepEqual(library.flat(), []);
 });
 
 test("the comparison passes additions, and fails removals and narrowed types", () => {

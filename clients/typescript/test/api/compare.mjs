@@ -54,9 +54,15 @@ class Comparison {
           : member.flags & TypeFlags.Any
             ? false
             : this.checker.isTypeAssignableTo(member, candidate);
+    // Of several object types in a union, the counterpart is the one that lacks the fewest properties, then the smallest.
+    const names = (type) => this.checker.getPropertiesOfType(type).map(({ name }) => name);
+    const lacks = (member, candidate) => names(member).filter((name) => !names(candidate).includes(name)).length;
     for (const member of oldMembers) {
       const match =
-        nowMembers.find((candidate) => candidate === member) ?? nowMembers.find((candidate) => fits(member, candidate));
+        nowMembers.find((candidate) => candidate === member) ??
+        nowMembers
+          .filter((candidate) => fits(member, candidate))
+          .sort((a, b) => lacks(member, a) - lacks(member, b) || names(a).length - names(b).length)[0];
       if (!match) this.changes.push(`${path} no longer allows ${this.checker.typeToString(member)}`);
       else if (isObject(member) && member !== match) this.objects(path, member, match, isInput);
     }

@@ -1,0 +1,46 @@
+import { BatchHandle, type BatchOptions } from "./batch.js";
+import { Client } from "./client.js";
+import { type JobOptions, type PeriodicOptions } from "./options.js";
+import { type SyncOptions, type SyncOutcome } from "./periodic.js";
+import { type StandardSchema } from "./schema.js";
+import type { ClientOptions } from "./settings.js";
+import { PeriodicTask, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
+import { type WorkerOptions } from "./worker.js";
+export interface AppOptions extends ClientOptions {
+    name?: string;
+    rolloutWindow?: number;
+    tenant?: string;
+    client?: Client;
+}
+export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "client"> {
+    queues?: string | string[];
+    slots?: number;
+    syncSchedules?: boolean;
+}
+type Hook = () => unknown;
+export declare class App {
+    #private;
+    readonly name: string;
+    constructor(options?: AppOptions);
+    get client(): Client;
+    set client(client: Client);
+    get tenant(): string;
+    get middleware(): readonly Middleware[];
+    task<Input, Output, Result = unknown>(name: string, options: JobOptions & {
+        schema: StandardSchema<Input, Output>;
+    }, handler?: TaskHandler<Output, Result>): Task<Input, Result>;
+    task<Args = void, Result = unknown>(name: string, options?: JobOptions, handler?: TaskHandler<Args, Result>): Task<Args, Result>;
+    task<Args = void, Result = unknown>(name: string, handler: TaskHandler<Args, Result>): Task<Args, Result>;
+    periodic<Result>(name: string, when: string | PeriodicOptions, handler: (job: TaskJob) => Result | Promise<Result>): PeriodicTask<Result>;
+    createBatch(options?: BatchOptions): Promise<BatchHandle>;
+    batch(source: string | TaskJob): BatchHandle;
+    use(middleware: Middleware): this;
+    onStartup(hook: Hook): this;
+    onShutdown(hook: Hook): this;
+    syncSchedules({ prune, force }?: SyncOptions): Promise<Record<string, SyncOutcome>>;
+    execute(job: TaskJob): Promise<unknown>;
+    run(options?: RunOptions): Promise<void>;
+    drain(): void;
+    stop(): void;
+}
+export {};

@@ -1,0 +1,38 @@
+import type { SubmitExecution } from "./calls.js";
+import { type Client } from "./client.js";
+import { JobHandle } from "./handle.js";
+import type { RunningJob } from "./job.js";
+import { type EnqueueOptions, type JobOptions } from "./options.js";
+import { type StandardSchema } from "./schema.js";
+export interface TaskJob extends RunningJob<unknown> {
+    readonly signal: AbortSignal;
+}
+export type TaskHandler<Args, Result> = (args: Args, job: TaskJob) => Result | Promise<Result>;
+export interface Enqueueing {
+    readonly task: string;
+    submission: SubmitExecution;
+    idempotencyKey: string | undefined;
+    traceparent: string | undefined;
+}
+export interface Middleware {
+    enqueue?(enqueueing: Enqueueing, next: () => Promise<JobHandle>): Promise<JobHandle>;
+    run?(job: TaskJob, next: () => Promise<unknown>): Promise<unknown>;
+}
+export interface TaskHost {
+    readonly client: Client;
+    readonly tenant: string;
+    readonly middleware: readonly Middleware[];
+}
+export declare class Task<Args = void, Result = unknown> {
+    #private;
+    readonly name: string;
+    constructor(host: TaskHost, name: string, defaults: JobOptions, schema: StandardSchema | undefined);
+    enqueue(args: Args, options?: EnqueueOptions): Promise<JobHandle<Result>>;
+    prepare(args: Args, options?: JobOptions): Promise<SubmitExecution>;
+    handle(id: string): JobHandle<Result>;
+}
+export declare class PeriodicTask<Result = unknown> extends Task<void, Result> {
+    readonly scheduleId: string;
+    constructor(host: TaskHost, name: string, defaults: JobOptions, scheduleId: string);
+    parentResult(job: TaskJob): Result;
+}
