@@ -37,7 +37,7 @@ def free_port():
 
 @pytest.fixture(autouse=True)
 def clean_environment(monkeypatch):
-    for name in ("SERVER", "TOKEN", "TOKEN_FILE", "JWT_FILE", "CA_FILE", "TENANT"):
+    for name in ("SERVER", "TOKEN", "TOKEN_FILE", "JWT_FILE", "CA_FILE", "TENANT", "HEALTH_LISTEN"):
         monkeypatch.delenv(f"PUNCTUAL_{name}", raising=False)
 
 

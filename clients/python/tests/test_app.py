@@ -131,7 +131,7 @@ def test_mistakes_are_reported_where_they_are_made():
             call()
 
 
-def test_options_reach_the_server(app, queue):
+def test_options_reach_the_server(app, queue, monkeypatch):
     @app.task(max_attempts=5, timeout=timedelta(minutes=2), labels={"team": "a"}, retry={"initial_backoff": "7s"})
     def work(number: int, **more) -> None: ...
 
@@ -146,6 +146,7 @@ def test_options_reach_the_server(app, queue):
     assert work.options(after=[first]).enqueue(3).execution()["after"] == [first.id]
     later = work.options(delay=timedelta(days=3_000)).enqueue(4)
     assert later.execution()["state"] == "waiting"
+    monkeypatch.setattr("punctual._deadline._RESPONSE_SECONDS_MIN", PATIENCE)
     with pytest.raises(TimeoutError, match="still waiting"):
         later.result(timeout=0)
     later.cancel()
@@ -182,8 +183,9 @@ def test_handles_give_results_and_failures(app):
         with pytest.raises(punctual.TaskFailed, match="ZeroDivisionError") as failure:
             total.enqueue([]).result(PATIENCE)
         assert "in total" in failure.value.error["details"]["stack"]
+        foreign = app.client.submit_execution("default", {**total.prepare([]).body, "payload": {"lines": "no list"}})
         with pytest.raises(punctual.TaskFailed, match="argument 'lines' of total"):
-            total.enqueue("no list").result(PATIENCE)
+            total.handle(foreign["execution_id"]).result(PATIENCE)
         with pytest.raises(punctual.ResultUnavailable, match="type object"):
             opaque.enqueue().result(PATIENCE)
 

@@ -48,10 +48,14 @@ def test_a_result_that_cannot_be_stored_still_succeeds(client, queue):
 
 
 @pytest.mark.parametrize("value", BAD_VALUES, ids=range(len(BAD_VALUES)))
-def test_bad_progress_raises_in_its_own_job(value):
+def test_bad_progress_raises_in_its_own_job_and_large_progress_is_dropped(value, caplog):
     job = testing.make_job()
-    with pytest.raises((TypeError, ValueError)):
+    if value == "x" * 70_000:
         job.progress(value)
+        assert "70002 bytes" in caplog.text
+    else:
+        with pytest.raises((TypeError, ValueError)):
+            job.progress(value)
     assert testing.last_progress(job) is None
 
 

@@ -6,13 +6,14 @@ import argparse
 import functools
 import logging
 import os
+import re
 import signal
 import sys
 from collections.abc import Sequence
 from typing import Callable
 
 from . import _django_hooks, outbox
-from ._processes import ProcessRunner
+from ._processes import ProcessOptions, ProcessRunner
 from ._runner import Handlers
 from .app import App
 from .errors import Error
@@ -78,12 +79,24 @@ def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
         metavar="NAME=VALUE",
         help="a worker label, for tasks with `requires`",
     )
-    add("--no-sync", action="store_true", help="do not write the periodic tasks to the server")
+    add("--no-sync", action="store_true", help="do not write the periodic tasks and key limits to the server")
+    add("--max-jobs-per-process", type=_positive, metavar="N", help="with --processes: replace a process after N jobs")
+    add(
+        "--max-memory-per-process",
+        type=_size,
+        metavar="SIZE",
+        help="with --processes: replace a process if it uses more memory than this after a job, such as 512MiB",
+    )
+    add("--health-listen", metavar="HOST:PORT", help="serve /healthz and /readyz (default: PUNCTUAL_HEALTH_LISTEN)")
+    add("--no-reuse-threads", action="store_true", help="start a new thread for each job")
+    add("--no-share-event-loop", action="store_true", help="give each async job an event loop of its own")
 
 
 def add_sync_arguments(sync: argparse.ArgumentParser) -> None:
     """Shared with `manage.py punctual_sync`."""
     sync.add_argument("--prune", action="store_true", help="delete this app's schedules that are no longer in the code")
+    sync.add_argument("--cancel", action="store_true", help="with --prune: also cancel the open jobs of those schedules")
+    sync.add_argument("--strict", action="store_true", help="exit with 1 if a newer deploy's schedule was left in place")
     sync.add_argument("--force", action="store_true", help="also overwrite schedules from a newer deploy or another source")
 
 
@@ -91,6 +104,14 @@ def _positive(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of 1 or more")
     return int(text)
+
+
+def _size(text: str) -> int:
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([KMG])(i?)B?", text, re.IGNORECASE)
+    if not match or not float(match[1]):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size with a unit, such as 512MiB or 2GB")
+    unit: int = (1_024 if match[3] else 1_000) ** ("KMG".index(match[2].upper()) + 1)
+    return int(float(match[1]) * unit)
 
 
 def _label(text: str) -> tuple[str, str]:
@@ -135,6 +156,11 @@ def _worker(arguments: argparse.Namespace) -> None:
 
 def make_worker(app: App, arguments: argparse.Namespace, load: Callable[[], Handlers]) -> Worker:
     """`load` runs in each child process, and must be picklable."""
+    recycling = (arguments.max_jobs_per_process, arguments.max_memory_per_process)
+    if any(recycling) and not arguments.processes:
+        raise _UsageError("only child processes are recycled; add --processes N")
+    if arguments.max_memory_per_process and os.name == "nt":
+        raise _UsageError("--max-memory-per-process does not work on Windows; use --max-jobs-per-process")
     try:
         worker = app.worker(
             arguments.queue,
@@ -144,11 +170,15 @@ def make_worker(app: App, arguments: argparse.Namespace, load: Callable[[], Hand
             stop_grace=arguments.stop_grace,
             prefetch=arguments.prefetch,
             sync=not arguments.no_sync,
+            reuse_threads=not arguments.no_reuse_threads,
+            share_event_loop=not arguments.no_share_event_loop,
+            health_listen=arguments.health_listen,
         )
     except ValueError as error:
         raise _UsageError(error) from error
     if arguments.processes:
-        worker._runner = ProcessRunner(load, arguments.processes, arguments.stop_grace, worker._crash)
+        options = ProcessOptions(load, arguments.processes, arguments.stop_grace, worker._sharing, *recycling)
+        worker._runner = ProcessRunner(options, worker._leases, worker._crash)
     return worker
 
 
@@ -158,12 +188,14 @@ def _sync(arguments: argparse.Namespace) -> None:
 
 def run_sync(app: App, arguments: argparse.Namespace) -> None:
     try:
-        outcomes = app.sync_schedules(prune=arguments.prune, force=arguments.force)
+        outcomes = app.sync_schedules(prune=arguments.prune, force=arguments.force, cancel=arguments.cancel)
     except ValueError as error:
         raise _UsageError(error) from error
     for name, outcome in outcomes.items():
         note = " (another definition replaced this one within the last hour; use --force)" if outcome == "deferred" else ""
         sys.stdout.write(f"{outcome} {name}{note}\n")
+    if arguments.strict and "deferred" in outcomes.values():
+        raise Error("some schedules still have a newer deploy's definition; use --force to overwrite them")
 
 
 def _relay(arguments: argparse.Namespace) -> None:

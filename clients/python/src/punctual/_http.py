@@ -123,6 +123,10 @@ def _check_size(size: int) -> None:
         raise ValueError(f"its body has {size} bytes, and the limit is {_BODY_BYTES_MAX}")
 
 
+def _left(until: float) -> float:
+    return max(until - monotonic(), 0.001)
+
+
 class Pool:
     """Blocking connections to one server. Threads may share it."""
 
@@ -137,18 +141,20 @@ class Pool:
         until = monotonic() + timeout
         while True:
             reused = self._take_idle()
-            connection = reused or self._connect(timeout)
+            connection = reused or self._connect(_left(until))
             try:
+                timeout = timeout if reused else _left(until)
                 if connection.gettimeout() != timeout:
                     connection.settimeout(timeout)
                 connection.sendall(request)
                 parser = Parser(not line.startswith(b"HEAD "))
                 while (response := parser.feed(connection.recv(65_536))) is None:
-                    connection.settimeout(max(until - monotonic(), 0.001))
+                    connection.settimeout(_left(until))
             except BaseException as error:
                 connection.close()
                 # The node may have closed the idle connection at the same moment.
                 if reused and isinstance(error, (ConnectionError, ssl.SSLEOFError)):
+                    timeout = _left(until)
                     continue
                 raise
             if response.keep_alive and len(self._idle) < _IDLE_CONNECTIONS_MAX:
@@ -231,11 +237,12 @@ class AsyncPool:
     async def exchange(self, line: bytes, rest: bytes, timeout: float) -> Response:
         """As `Pool.exchange`."""
         request = line + self._address.host_header + rest
+        until = monotonic() + timeout
         while True:
             reused = self._take_idle()
-            connection = reused or await self._connect(timeout)
+            connection = reused or await self._connect(_left(until))
             try:
-                response = await connection.exchange(request, timeout)
+                response = await connection.exchange(request, _left(until))
             except BaseException as error:
                 connection.transport.abort()
                 if reused and isinstance(error, ConnectionError):

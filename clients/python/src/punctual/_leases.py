@@ -1,6 +1,7 @@
 """The leases that a worker holds, from grant to report, and how many more it should claim.
 
-A lease is unconfirmed, ready, running, or finished with a report to send. All of them are renewed.
+A lease is unconfirmed, ready, collected for a bulk handler, running, finished with progress to send, or finished with a
+report to send. All of them are renewed.
 Methods do no I/O. The caller holds `lock`, except where a method says that it takes it.
 """
 
@@ -9,15 +10,19 @@ from __future__ import annotations
 import math
 import threading
 from collections import deque
+from collections.abc import Mapping
 from time import monotonic
 from typing import Callable
 
 from . import _reports
+from ._bulk import BulkLimits, Collection, Group
 from ._protocol import json_text
 from ._reports import Report
 from ._runner import Finish
 from .job import Job
 
+#: Changed progress is sent this often.
+PROGRESS_SECONDS = 0.5
 # Prefetch covers this much work for each slot, which hides the round trip of a claim.
 _PREFETCH_SECONDS = 0.05
 _PREFETCH_PER_SLOT = 16
@@ -35,7 +40,13 @@ Finished = tuple[Job, Report]
 
 
 class Leases:
-    def __init__(self, slots: int, prefetch_max: int | None, start: Callable[[Job, int, Finish], None]) -> None:
+    def __init__(
+        self,
+        slots: int,
+        prefetch_max: int | None,
+        start: Callable[[Job, int, Finish], None],
+        bulk: Mapping[str, BulkLimits] | None = None,
+    ) -> None:
         self.lock = threading.RLock()
         self.can_claim = threading.Condition(self.lock)
         self.can_report = threading.Condition(self.lock)
@@ -43,7 +54,10 @@ class Leases:
         self.timers_changed = threading.Condition(self.lock)
         self.drain_changed = threading.Condition(self.lock)
         self.jobs: dict[tuple[str, int, int], Job] = {}
+        #: The slots in use. All jobs of one call of a bulk handler count as one.
         self.running = 0
+        #: Whether the latest claim got all the jobs that it asked for. Otherwise there is nothing to prefetch.
+        self.has_backlog = True
         self.is_draining = False
         #: The claim loop is in a long poll or a pause, so reports need a request of their own.
         self.is_claim_parked = False
@@ -56,23 +70,42 @@ class Leases:
         self._prefetch = 0
         # A moving average of how long jobs take. None: unknown, and nothing is prefetched.
         self._duration: float | None = None
-        self._unconfirmed: set[Job] = set()
+        self._reserved = 0
+        self._bulk = {} if bulk is None else bulk
+        self._unconfirmed: dict[Job, None] = {}  # in order of arrival
         self._ready: deque[Job] = deque()
+        self._collections: dict[str, Collection] = {}
+        # Reports that wait for their job's last progress, and until when.
+        self._behind_progress: dict[Job, tuple[Report, float]] = {}
         self._finished: deque[Finished] = deque()
 
     def wanted(self) -> int:
         """How many leases to claim now. Waiting until half of the prefetched jobs are gone keeps claims large."""
         if len(self._ready) > self._prefetch // 2:
             return 0
-        held = self.running + len(self._ready) + len(self._unconfirmed)
-        return min(max(self._slots + self._prefetch - held, 0), _ITEMS_MAX)
+        return min(max(self.free_slots() + (self._prefetch if self.has_backlog else 0), 0), _ITEMS_MAX)
+
+    def free_slots(self) -> int:
+        """Negative while jobs are prefetched."""
+        return self._slots - self._reserved - self.running - len(self._ready) - len(self._unconfirmed)
+
+    def reserve_slots(self, count: int) -> None:
+        """Keeps jobs away from slots that cannot run any for now. A negative count returns them. Takes the lock."""
+        with self.lock:
+            self._reserved += count
+            self.advance()
+
+    def collection_to_fill(self) -> Collection | None:
+        """The collection that the next claim should be for. While a slot is free, ordinary claims also bring its jobs."""
+        first = min(self._collections.values(), key=lambda one: one.claimed_at, default=None)
+        return first if first and (first.claimed_at == -math.inf or not self.wanted()) else None
 
     def needs_report_request(self) -> bool:
         """Whether there are reports that no claim will carry soon."""
         return bool(self._finished) and (self.is_draining or self.is_claim_parked or not (self._ready or self.wanted()))
 
     def add(self, granted: list[Job], now: float) -> None:
-        first_timer = math.inf
+        first_timer = now + PROGRESS_SECONDS if granted else math.inf
         for job in granted:
             key = (job.execution_id, job.attempt, job.fencing_token)
             if key in self.jobs:
@@ -84,43 +117,50 @@ class Leases:
             if job._is_confirmed:
                 self._ready.append(job)
             else:
-                self._unconfirmed.add(job)
+                self._unconfirmed[job] = None
         self.advance()
-        if not all(map(_can_wait, self._ready)):
-            self._end_prefetch()
+        self._release_those_that_cannot_wait()
         if min(first_timer, now + _WAIT_SECONDS_MAX if self._ready else math.inf) < self.timer_at:
             self.timers_changed.notify()
 
     def confirm(self, job: Job, now: float) -> None:
         if job in self._unconfirmed:
-            self._unconfirmed.remove(job)
+            del self._unconfirmed[job]
             job._ready_at = now
             self._ready.append(job)
 
     def finish(self, job: Job, report: Report) -> None:
         """Takes the lock."""
         now = monotonic()
-        job._accepts_output = False
         with self.lock:
             self.running -= 1
-            self._learn(job, now)
-            self._queue_report(job, report)
+            if isinstance(job, Group):
+                for member, its_report in zip(job.members, report.get("members") or [report] * len(job.members)):
+                    self._end(member, its_report)
+            else:
+                self._learn(job, now)
+                self._end(job, report)
             self.advance()
 
     def advance(self) -> None:
         """Starts the jobs that have a slot, and wakes the loops that have something to do."""
         if self.is_draining:
-            self._release_waiting("the worker is stopping")
+            collected = [job for one in self._collections.values() for job in one.jobs]
+            self.running -= len(self._collections)
+            self._collections.clear()
+            self._release([*collected, *self._unconfirmed, *self._ready], "the worker is stopping")
             self.drain_changed.notify_all()
-        while self._ready and self.running < self._slots:
-            job = self._ready.popleft()
-            job._started_at = monotonic()
-            if job.stop_reason is not None or job._deadline <= job._started_at:
-                self._queue_report(job, _reports.release(job.stop_reason or "the lease ended before the job began"))
-                continue
-            self.running += 1
-            self._start(job, self.running, self.finish)
-        if self.is_draining or self.wanted():
+        if self._collections:
+            self._collect()
+        while self._ready and self.running + self._reserved < self._slots:
+            if (kind := self._ready[0].lease["kind"]) in self._bulk:
+                self.running += 1
+                self._collections[kind] = Collection(kind, self._bulk[kind], monotonic())
+                self._collect()
+            elif self._may_start(job := self._ready.popleft()):
+                self.running += 1
+                self._start(job, self.running + self._reserved, self.finish)
+        if self.is_draining or self._collections or self.wanted():
             self.can_claim.notify()
         if self.needs_report_request():
             self.can_report.notify()
@@ -152,9 +192,18 @@ class Leases:
     def check_timers(self, now: float) -> float:
         """Stops the jobs whose time is over and releases stalled prefetch. Returns when to check or renew next."""
         for job in [job for job in self._unconfirmed if job._is_lost or job._deadline <= now]:
-            self._unconfirmed.remove(job)
-            self.forget(job)
+            # The server may have got a renewal whose response was lost, and would then count the attempt.
+            self._release([job], "the lease could not be confirmed")
         times = [job._deadline for job in self._unconfirmed]
+        for job, (report, until) in list(self._behind_progress.items()):
+            if job._has_unsent_progress() and not job._is_lost and now < until:
+                times.append(until)
+            else:
+                del self._behind_progress[job]
+                self._queue_report(job, report)
+        if self.jobs:
+            # Looking for progress here spares `Job.progress` the lock.
+            times.append(now + PROGRESS_SECONDS)
         for job in self.jobs.values():
             stop_at, reason = job._stop_at()
             if stop_at <= now:
@@ -162,18 +211,68 @@ class Leases:
             elif job.stop_reason is None:
                 times.append(stop_at)
             if job._wants_renewal(now):
-                times.append(job._renew_at)
+                times.append(job._next_renewal())
         self.advance()
+        self._release_those_that_cannot_wait()
+        # A collection that is overdue starts when the claim for it ends.
+        times += [one.start_at for one in self._collections.values() if one.start_at > now]
         if self._ready and self._ready[0]._ready_at + _WAIT_SECONDS_MAX <= now:
             self._end_prefetch()
         elif self._ready:
             times.append(self._ready[0]._ready_at + _WAIT_SECONDS_MAX)
         return min(times, default=math.inf)
 
+    def _may_start(self, job: Job) -> bool:
+        """Releases the job if it may not."""
+        job._started_at = monotonic()
+        if job.stop_reason is None and job._started_at < job._deadline:
+            return True
+        self._queue_report(job, _reports.release(job.stop_reason or "the lease ended before the job began"))
+        return False
+
+    def _collect(self) -> None:
+        """Moves ready jobs into their collections, and starts the collections that are full or due."""
+        now = monotonic()
+        for _ in range(len(self._ready)):
+            job = self._ready.popleft()
+            if (collection := self._collections.get(job.lease["kind"])) and collection.room:
+                collection.add(job, now)
+            else:
+                self._ready.append(job)
+        for kind, one in list(self._collections.items()):
+            # Even without a wait, one claim fetches the jobs that are ready. A long poll would have brought them already.
+            has_all = not one.is_claiming and (one.claimed_at > -math.inf or self.is_claim_parked)
+            if one.room and not (one.start_at <= now and has_all):
+                if now < one.start_at < self.timer_at:
+                    self.timers_changed.notify()
+                continue
+            del self._collections[kind]
+            if members := [job for job in one.jobs if self._may_start(job)]:
+                self._start(Group(members), self.running + self._reserved, self.finish)
+            else:
+                self.running -= 1
+
+    def _end(self, job: Job, report: Report) -> None:
+        job._accepts_output = job._accepts_progress = False
+        if not job._has_unsent_progress():
+            return self._queue_report(job, report)
+        # The server takes progress only with a renewal, which must arrive while the lease still exists.
+        self._behind_progress[job] = report, job._deadline
+        job._progress_at = 0.0
+        self.timers_changed.notify()
+
+    def _prefetched(self) -> list[Job]:
+        """The jobs that wait for a slot."""
+        return [*self._ready, *self._unconfirmed][self.free_slots() :] if self.free_slots() < 0 else []
+
+    def _release_those_that_cannot_wait(self) -> None:
+        if not all(map(_can_wait, self._prefetched())):
+            self._end_prefetch()
+
     def _end_prefetch(self) -> None:
         """Releases the prefetched jobs. Prefetch resumes when short jobs have brought the average down again."""
         self._duration, self._prefetch = max(self._duration or 0, _WAIT_SECONDS_MAX), 0
-        self._release_waiting("the job was prefetched, but no worker slot became free")
+        self._release(self._prefetched(), "the job was prefetched, but no worker slot became free")
         self.advance()
 
     def _learn(self, job: Job, now: float) -> None:
@@ -184,11 +283,12 @@ class Leases:
         jobs_per_slot = _PREFETCH_SECONDS / max(average, 1e-6)
         self._prefetch = min(int(jobs_per_slot * self._slots), self._prefetch_max) if jobs_per_slot >= 1 else 0
 
-    def _release_waiting(self, reason: str) -> None:
-        for job in (*self._unconfirmed, *self._ready):
+    def _release(self, waiting: list[Job], reason: str) -> None:
+        for job in waiting:
+            self._unconfirmed.pop(job, None)
             self._queue_report(job, _reports.release(reason))
-        self._unconfirmed.clear()
-        self._ready.clear()
+        released = set(waiting)
+        self._ready = deque(job for job in self._ready if job not in released)
 
     def _queue_report(self, job: Job, report: Report) -> None:
         if job._is_lost:

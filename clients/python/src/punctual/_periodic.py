@@ -14,9 +14,11 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Callable, cast
 
+from . import _key_limits
+from ._protocol import is_foreign
 from .calls import Schedule
 from .client import Backoff, Client, pages
 from .errors import Error, Refused, Unavailable
@@ -29,33 +31,65 @@ ROLLOUT_SECONDS = 3_600.0
 _RECHECK_SECONDS = 300.0
 _REPLACED_MAX = 8
 _CONFLICTS_MAX = 20
+_DEFERRED = "not updated, because a newer deploy changed it within the last hour; after a rollback, run `sync --force`"
 
 
 class Schedules:
     """The schedules of one app, by id."""
 
-    def __init__(self, client: Client, tenant: str, app: str, declared: Mapping[str, dict[str, Any]]) -> None:
+    def __init__(
+        self,
+        client: Client,
+        tenant: str,
+        app: str,
+        declared: Mapping[str, dict[str, Any]],
+        key_limits: Iterable[_key_limits.Declared] = (),
+    ) -> None:
         self._client, self._tenant, self._app, self._declared = client, tenant, app, declared
+        self._key_limits = key_limits
 
     def sync(self, force: bool = False, is_recheck: bool = False) -> dict[str, str]:
         """Returns "created", "updated", "unchanged" or "deferred" for each schedule.
 
         A recheck only replaces another version's definition. It does not undo an operator's edit or deletion.
         """
+        for limits in () if is_recheck else self._key_limits:
+            _key_limits.write(self._client, self._tenant, limits)
         return {name: self._sync_one(name, force, is_recheck) for name in self._parents_first()}
 
-    def prune(self) -> dict[str, str]:
-        """Deletes this app's schedules that it no longer declares."""
+    def leftovers(self) -> dict[str, Schedule]:
+        """This app's schedules that it no longer declares."""
+        listed = pages(self._client.list_schedules, self._tenant, prefix=f"{self._app}.")
+        ours = {one["schedule_id"]: one for one in listed if (one.get("labels") or {}).get(APP_LABEL) == self._app}
+        return {name: one for name, one in ours.items() if name not in self._declared}
+
+    def warn_about_leftovers(self) -> None:
+        try:
+            leftovers = self.leftovers()
+        except Error as error:  # a worker's token may be unable to read schedules
+            return log.debug("cannot look for schedules that left the code: %s", error)
+        message = (
+            "schedule %s is not in this version of the code, but still creates jobs of the task %s. If it was renamed or "
+            "removed, delete it after the deploy with `python -m punctual sync MODULE:APP --prune --cancel` or "
+            "`punctual schedule delete`"
+        )
+        for name, schedule in leftovers.items():
+            log.warning(message, name, schedule.get("kind"))
+
+    def prune(self, cancel: bool = False) -> dict[str, str]:
+        """Deletes the leftovers. `cancel` also cancels their open jobs."""
         deleted = {}
-        for schedule in list(pages(self._client.list_schedules, self._tenant, prefix=f"{self._app}.")):
-            name = schedule["schedule_id"]
-            if name not in self._declared and (schedule.get("labels") or {}).get(APP_LABEL) == self._app:
-                try:
-                    self._client.delete_schedule(self._tenant, name, if_match=schedule["revision"])
-                except Refused as error:
-                    if error.status != 404:
-                        raise
-                deleted[name] = "deleted"
+        for name, schedule in self.leftovers().items():
+            try:
+                self._client.delete_schedule(
+                    self._tenant, name, if_match=schedule["revision"], cancel_open="request" if cancel else None
+                )
+            except Refused as error:
+                if error.status != 404:
+                    raise
+            if not cancel and _open_count(schedule):
+                self._warn_about_open_jobs(name, schedule, "was deleted without --cancel")
+            deleted[name] = "deleted"
         return deleted
 
     def keep_in_sync(self, over: threading.Event, give_up: Callable[[Error], None]) -> None:
@@ -64,13 +98,19 @@ class Schedules:
         while not over.wait(pause):
             try:
                 for name, outcome in self.sync(is_recheck=is_recheck).items():
-                    text = "not updated, because a newer deploy changed it recently" if outcome == "deferred" else outcome
-                    log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, text)
+                    if outcome == "deferred":
+                        log.warning("schedule %s: %s", name, _DEFERRED)
+                    else:
+                        log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, outcome)
+                self.warn_about_leftovers()
                 is_recheck, pause = True, _RECHECK_SECONDS
-            except Unavailable as error:
-                pause = backoff.next(error.retry_after)
-                log.warning("cannot synchronise the periodic tasks; trying again in %.1f s: %s", pause, error)
             except Error as error:
+                # The claims meet the same proxy and use the same token, and they decide whether the worker stops.
+                may_pass = isinstance(error, Refused) and (is_foreign(error) or error.status == 401 or error.status >= 500)
+                if may_pass or isinstance(error, Unavailable):
+                    pause = backoff.next(getattr(error, "retry_after", None))
+                    log.warning("cannot synchronise the periodic tasks; trying again in %.1f s: %s", pause, error)
+                    continue
                 log.error("cannot synchronise the periodic tasks (sync=False or --no-sync skips this): %s", error)
                 if not is_recheck:
                     return give_up(error)
@@ -122,7 +162,20 @@ class Schedules:
         if replaced:
             labels[REPLACED_LABEL] = " ".join(replaced)
         written = self._client.put_schedule(self._tenant, name, body, if_match=current["revision"])
+        if _open_count(current) and (written.get("kind"), written.get("queue")) != (
+            current.get("kind"),
+            current.get("queue"),
+        ):
+            self._warn_about_open_jobs(name, current, "now has another task or queue")
         return "unchanged" if written["revision"] == current["revision"] else "updated"
+
+    def _warn_about_open_jobs(self, name: str, schedule: Schedule, what_happened: str) -> None:
+        message = (
+            "schedule %s %s, but %d of its jobs are open and need a worker for the task %s in the queue %s; "
+            "if there is none, run `punctual operation start cancel --schedule %s --kind %s`"
+        )
+        kind = schedule.get("kind")
+        log.warning(message, name, what_happened, _open_count(schedule), kind, schedule.get("queue"), name, kind)
 
     def _read(self, name: str) -> Schedule | None:
         try:
@@ -131,6 +184,11 @@ class Schedules:
             if error.code != "schedule_not_found":
                 raise
             return None
+
+
+def _open_count(schedule: Schedule) -> int:
+    status = schedule.get("status")
+    return status["open"]["total"] if status else 0
 
 
 def _age(schedule: Schedule) -> float:

@@ -2,10 +2,10 @@
 
 The parent holds and renews the leases, so a job that keeps the GIL cannot lose its lease. A child imports the app and runs
 one job at a time. When a job should stop, its child is asked first. It is killed and replaced when the grace period, the
-attempt's time limit or the lease ends.
+attempt's time limit or the lease ends. A child that is due for recycling exits between two jobs.
 
-Messages to a child: ("run", lease), ("stop", reason), ("exit", None).
-Messages from a child: ("ready", None), ("progress", value), ("log", (lease reference, bytes)), ("done", report).
+Messages to a child: ("run", leases), ("stop", (key, reason)), ("exit", None).
+Messages from a child: ("ready", None), ("progress", (key, value)), ("log", (key, bytes)), ("done", (report, memory)).
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import logging
+import math
+import mmap
 import multiprocessing
 import os
 import signal
@@ -20,11 +22,13 @@ import sys
 import threading
 from queue import SimpleQueue
 from time import monotonic
-from typing import Any, Callable
+from typing import Any, Callable, NamedTuple
 
-from . import _reports
+from . import _reports, _signals
+from ._bulk import Group, members_of
+from ._leases import Leases
 from ._reports import Report
-from ._runner import Finish, Handlers, LocalRunner, Threads
+from ._runner import Finish, Handlers, LocalRunner, Sharing, Threads
 from .errors import Error
 from .job import Job
 
@@ -43,26 +47,40 @@ class ProcessDied(Exception):
     """The job's process ended by itself, or the system killed it."""
 
 
+class ProcessOptions(NamedTuple):
+    #: Runs in each child, and must be picklable.
+    load: Callable[[], Handlers]
+    processes: int
+    grace: float
+    sharing: Sharing
+    #: A child is recycled after this many jobs, or after a job that leaves it with more resident bytes than this.
+    jobs_max: int | None = None
+    memory_max: int | None = None
+
+
 class _Child:
-    def __init__(self, load: Callable[[], Handlers]) -> None:
+    def __init__(self, options: ProcessOptions) -> None:
         # Not "fork": the parent has threads, whose locks a forked child would inherit in any state.
         context = multiprocessing.get_context("spawn")
         self.pipe, theirs = context.Pipe()
-        self.process = context.Process(target=_serve, args=(load, theirs), name="punctual-child")
+        self.process = context.Process(target=_serve, args=(options, theirs), name="punctual-child")
         self.process.start()
         theirs.close()
         self.is_ready = False
+        self.jobs = self.memory = 0
 
-    def wait_until_ready(self, job: Job | None = None) -> bool:
-        """Returns False if the job should stop first."""
-        while not self.is_ready and (job is None or job.stop_reason is None):
+    def wait_until_ready(self, is_unwanted: Callable[[], bool] = lambda: False) -> None:
+        while not self.is_ready and not is_unwanted():
             if self.pipe.poll(_POLL_SECONDS):
                 try:
                     self.pipe.recv()
                 except (EOFError, OSError):
                     raise Error("a child process failed while importing the app or running its startup hooks") from None
                 self.is_ready = True
-        return self.is_ready
+
+    def ask_to_exit(self) -> None:
+        with contextlib.suppress(OSError):
+            self.pipe.send(("exit", None))
 
     def kill(self) -> None:
         """Kills it together with the processes that its job started."""
@@ -75,19 +93,20 @@ class _Child:
 
 
 class ProcessRunner:
-    """The `Runner` with child processes. `load` runs in each child, and must be picklable."""
+    """The `Runner` with child processes."""
 
-    def __init__(
-        self, load: Callable[[], Handlers], count: int, grace: float, on_crash: Callable[[BaseException], None]
-    ) -> None:
-        self._load, self._count, self._grace, self._on_crash = load, count, grace, on_crash
+    def __init__(self, options: ProcessOptions, leases: Leases, on_crash: Callable[[BaseException], None]) -> None:
+        self._options, self._leases, self._on_crash = options, leases, on_crash
         self._threads = Threads(self._work, on_crash)
-        self._children: set[_Child] = set()
         self._idle: SimpleQueue[_Child] = SimpleQueue()
+        # Guards the next two.
+        self._changed = threading.Condition()
+        self._children: set[_Child] = set()
+        self._replacing = 0
 
     def open(self) -> None:
         try:
-            for child in [self._spawn() for _ in range(self._count)]:
+            for child in [self._spawn() for _ in range(self._options.processes)]:
                 child.wait_until_ready()
                 self._idle.put(child)
         except BaseException:
@@ -99,10 +118,11 @@ class ProcessRunner:
         self._threads.start(job, running, finish)
 
     def close(self) -> None:
-        children, until = list(self._children), monotonic() + _EXIT_SECONDS_MAX
+        with self._changed:
+            self._changed.wait_for(lambda: not self._replacing)
+            children, until = list(self._children), monotonic() + _EXIT_SECONDS_MAX
         for child in children:
-            with contextlib.suppress(OSError):
-                child.pipe.send(("exit", None))
+            child.ask_to_exit()
         for child in children:
             child.process.join(max(until - monotonic(), 0))
             if child.process.is_alive():
@@ -110,55 +130,82 @@ class ProcessRunner:
         # Last, because Linux kills a child when the thread that started it ends.
         self._threads.close()
 
-    def _spawn(self, replaced: _Child | None = None) -> _Child:
-        if replaced:
-            replaced.kill()
-            self._children.discard(replaced)
-        child = _Child(self._load)
-        self._children.add(child)
+    def _spawn(self) -> _Child:
+        child = _Child(self._options)
+        with self._changed:
+            self._children.add(child)
         return child
 
     def _work(self, job: Job, finish: Finish) -> None:
         child = self._idle.get()
-        if child.is_ready and not child.process.is_alive():
-            child = self._spawn(child)
         try:
-            report = (
-                self._run(child, job)
-                if child.wait_until_ready(job)
-                else _reports.release("the job was stopped before it started")
-            )
+            if not child.process.is_alive():
+                report = _reports.release("the worker's process ended before the job began")
+            else:
+                report = self._run(child, job)
+                if not self._is_worn_out(child):
+                    self._idle.put(child)
+                    return finish(job, report)
         except (ProcessKilled, ProcessDied) as error:
-            child = self._spawn(child)
+            child.kill()
             report = _reports.failure(job, error)
+        # The slot takes no job until its new child is ready, so no attempt or time limit is spent on waiting for that.
+        with self._changed:
+            self._replacing += 1
+        self._leases.reserve_slots(1)
+        try:
+            finish(job, report)
+            self._replace(child)
         except Error as error:
             self._on_crash(error)
-            report = _reports.release(str(error))
-        self._idle.put(child)
-        finish(job, report)
+        finally:
+            with self._changed:
+                self._replacing -= 1
+                self._changed.notify_all()
+
+    def _is_worn_out(self, child: _Child) -> bool:
+        if child.jobs < (self._options.jobs_max or math.inf) and child.memory <= (self._options.memory_max or math.inf):
+            return False
+        memory = f" with {child.memory >> 20} MiB" if child.memory else ""
+        log.info("recycling process %s after %d jobs%s", child.process.pid, child.jobs, memory)
+        return True
+
+    def _replace(self, old: _Child) -> None:
+        if not old.pipe.closed:
+            old.ask_to_exit()
+            old.process.join(_EXIT_SECONDS_MAX)
+            old.kill()
+        with self._changed:
+            self._children.discard(old)
+        if not self._leases.is_draining:
+            child = self._spawn()
+            child.wait_until_ready(lambda: self._leases.is_draining)
+            self._idle.put(child)
+            self._leases.reserve_slots(-1)
 
     def _run(self, child: _Child, job: Job) -> Report:
-        kill_at = None
+        jobs = {_key(one): one for one in members_of(job)}
+        not_stopped, kill_at = dict(jobs), math.inf
+        child.jobs += len(jobs)
         try:
-            child.pipe.send(("run", job.lease))
+            child.pipe.send(("run", [one.lease for one in jobs.values()]))
             while True:
                 if child.pipe.poll(_POLL_SECONDS):
                     what, value = child.pipe.recv()
                     if what == "done":
-                        report: Report = value
+                        report: Report = value[0]
+                        child.memory = value[1]
                         return report
-                    if what == "progress":
-                        job._progress = value
-                    elif value[0] == job._reference():  # a thread of an earlier job may still write
-                        job._write(value[1])
+                    if one := jobs.get(value[0]):  # a thread of an earlier job may still write
+                        (one._set_progress if what == "progress" else one._write)(value[1])
                 elif not child.process.is_alive():  # a process that the job forked may keep the pipe open
                     raise EOFError
-                if job.stop_reason is None:
+                for key in [key for key, one in not_stopped.items() if one.stop_reason is not None]:
+                    child.pipe.send(("stop", (key, not_stopped.pop(key).stop_reason)))
+                    kill_at = monotonic() + self._options.grace
+                if not_stopped:
                     continue
-                if kill_at is None:
-                    child.pipe.send(("stop", job.stop_reason))
-                    kill_at = monotonic() + self._grace
-                if min(kill_at, job._deadline, job._time_up or kill_at) <= monotonic():
+                if min(kill_at, max(min(one._deadline, one._time_up or math.inf) for one in jobs.values())) <= monotonic():
                     raise ProcessKilled(f"the job's process was killed because it did not stop: {job.stop_reason}")
         except (EOFError, OSError):
             child.process.join(1.0)
@@ -167,62 +214,82 @@ class ProcessRunner:
             raise ProcessDied(f"the job's process ended with {cause}") from None
 
 
+def _key(job: Job) -> tuple[str, str, int]:
+    return job.lease["tenant"], job.execution_id, job.fencing_token
+
+
 class _ChildJob(Job):
     """Passes progress and output on to the parent."""
 
     send: Callable[[str, Any], None]
 
-    def progress(self, value: Any) -> None:
-        super().progress(value)
-        self.send("progress", self._progress)
+    def _set_progress(self, plain: Any) -> None:
+        if self._accepts_output:
+            self.send("progress", (_key(self), plain))
 
     def _write(self, data: bytes) -> None:
         if self._accepts_output:
             with contextlib.suppress(OSError):  # the parent is gone, and this process ends in a moment
-                self.send("log", (self._reference(), data))
+                self.send("log", (_key(self), data))
 
 
-def _serve(load: Callable[[], Handlers], pipe: Any) -> None:
+def _serve(options: ProcessOptions, pipe: Any) -> None:
     """A child's main function."""
     _detach()
-    runner = LocalRunner(load(), lambda error: os._exit(1))
+    handlers = options.load()
+    runner = LocalRunner(handlers, lambda error: os._exit(1), options.sharing)
     runner.open()
-    jobs: SimpleQueue[_ChildJob | None] = SimpleQueue()
+    jobs: SimpleQueue[Job | None] = SimpleQueue()
     sending = threading.Lock()
 
     def send(what: str, value: Any) -> None:
         with sending:
             pipe.send((what, value))
 
+    def finish(job: Job, report: Report) -> None:
+        for one in members_of(job):
+            one._accepts_output = False
+        send("done", (report, _resident_bytes() if options.memory_max else 0))
+
     def receive() -> None:
-        job = None
+        current: dict[Any, Job] = {}
         with contextlib.suppress(EOFError, OSError):
             while True:
                 what, value = pipe.recv()
                 if what == "run":
-                    job = _ChildJob(value, monotonic(), None, 0.0)
-                    job.send = send
-                    jobs.put(job)
+                    members = [_ChildJob(lease, monotonic(), None, 0.0) for lease in value]
+                    for one in members:
+                        one.send = send
+                    current = {_key(one): one for one in members}
+                    jobs.put(Group([*members]) if value[0]["kind"] in handlers.bulk else members[0])
                 elif what == "exit":
                     jobs.put(None)
-                elif job:
-                    job._stop(value)
+                elif value[0] in current:
+                    current[value[0]]._stop(value[1])
         os._exit(1)  # the parent is gone, and with it the lease
 
     threading.Thread(target=receive, daemon=True).start()
     send("ready", None)
     while job := jobs.get():
-        report = runner.run(job)
-        job._accepts_output = False
-        send("done", report)
+        if options.sharing.reuse_threads:
+            finish(job, runner.run(job))
+        else:
+            runner.start(job, 1, finish)
     runner.close()
+
+
+def _resident_bytes() -> int:
+    """Without /proc, this is the peak so far."""
+    with contextlib.suppress(OSError), open("/proc/self/statm", "rb") as file:
+        return int(file.read().split()[1]) * mmap.PAGESIZE
+    import resource  # Windows has no such module
+
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1_024)
 
 
 def _detach() -> None:
     """Leaves shutdown to the parent, and ties this process's life to the parent's."""
-    # Not SIG_IGN, which the job's own subprocesses would inherit.
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: None)
+    _signals.ignore()
     if sys.platform != "win32":
         os.setsid()
     if sys.platform == "linux":

@@ -23,6 +23,8 @@ from .calls import Problem
 from .errors import Refused, Unavailable
 
 _RETRIED = (429, 408, 502, 503, 504, 507)
+#: The statuses with which the server rejects the content of a request.
+BAD_CONTENT = (400, 413, 422)
 _TRY_SECONDS_MAX = 10.0
 _AVOIDED_LEADERS_MAX = 64
 # A field that Punctual's response to a POST always has, by the end of the path. A proxy's own `200 {}` lacks it.
@@ -46,6 +48,13 @@ _breaks_header = re.compile(r"[\r\n\0]").search
 def json_text(value: Any) -> bytes:
     """Encodes a request body. Raises `TypeError` or `ValueError` if the value is not JSON."""
     return _encode(value).encode()
+
+
+def is_foreign(error: Refused) -> bool:
+    """Whether a proxy or another service responded. Some gateways have JSON errors with a `code` of their own."""
+    problem = error.problem
+    is_complete = problem.get("status") == error.status and not problem.keys().isdisjoint(("errors", "retryable"))
+    return error.code == "not_punctual" or not isinstance(error.code, str) or not is_complete
 
 
 class Backoff:
@@ -76,6 +85,8 @@ class Nodes:
         self.current = servers[0]
         #: Whether the latest request failed.
         self.is_failing = False
+        #: Whether Punctual itself has ever responded, which proves that the addresses are right.
+        self.has_responded = False
         # For a server that failed: until when it is avoided, and for how long.
         self._avoided: dict[str, tuple[float, float]] = {}
         # For a leader that is not listed under its advertised URL: the servers that forwarded to it.
@@ -83,7 +94,7 @@ class Nodes:
 
     def responded(self, server: str, leader: str | None, leader_id: str | None = None) -> None:
         """Takes the headers X-Leader and X-Leader-Id, which a node adds when it forwarded the request."""
-        self.is_failing = False
+        self.is_failing, self.has_responded = False, True
         self._avoided.pop(server, None)
         if leader is None or server != self.current:
             return
@@ -132,8 +143,8 @@ class Request:
             fields["Content-Type"] = "application/json"
         if content is not None or method in ("POST", "PUT", "PATCH"):
             fields["Content-Length"] = str(len(content or b""))
-        if client._token:
-            fields["Authorization"] = f"Bearer {client._token}"
+        if client._token.text:
+            fields.pop("Authorization", None)  # each try adds the token that is current then
         lines = [f"{name}: {value}" for name, value in fields.items()]
         if _breaks_header("".join(lines)):
             raise ValueError("a request header contains a line break")
@@ -165,9 +176,14 @@ class Request:
             return value
         is_problem = status >= 400 and isinstance(value, dict) and "code" in value
         problem: Problem = value if is_problem else _not_punctual(server, response)
+        refused = Refused(status, problem)
+        if not is_foreign(refused):
+            self._nodes.has_responded |= status != 401
+        elif self._nodes.has_responded and status not in _RETRIED:
+            self._nodes.failed(server)
         # `idempotency_in_progress`: an earlier try with this key is still running, and its result will be there soon.
         if status not in _RETRIED and problem["code"] != "idempotency_in_progress":
-            raise Refused(status, problem)
+            raise refused
         # A leader election ends long before one second, the shortest time that Retry-After can express.
         is_brief = problem["code"] in ("stopping", "no_leader", "outcome_unknown")
         after = None if is_brief else _seconds(response.headers.get("retry-after"))
@@ -216,13 +232,15 @@ class Settings:
     ) -> None:
         self.servers = _settings.servers(server)
         self.timeout = timeout
-        self._token = _settings.token(token)
-        self._jwt_file = None if self._token else _settings.jwt_file()
+        self._token = _settings.Token(token)
+        self._jwt_file = None if self._token.text else _settings.jwt_file()
         self._ssl = _settings.tls(self.servers, ssl_context)
         self._nodes = Nodes(self.servers, self._ssl, follow_leader)
         self._batching = batching
         # Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
         self._singly_until = 0.0
+        # The limits that `_key_limits` has written, by tenant and key.
+        self._key_limits: dict[tuple[str, str], object] = {}
         self._reset()
 
     def _reset(self) -> None:

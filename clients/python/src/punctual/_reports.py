@@ -6,6 +6,7 @@ import logging
 import traceback
 from typing import Any
 
+from ._bulk import Group
 from ._protocol import json_text
 from ._values import to_json
 from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn
@@ -21,10 +22,12 @@ _STACK_BYTES_MAX = 11_000
 
 def success(job: Job, result: Any) -> Report:
     """The work is done, so a result that cannot be stored is left out. A retry would repeat the side effects."""
+    if isinstance(job, Group):
+        return _of_group(job, result)
     if result is None:
         return {"action": "complete"}
     try:
-        result = to_json(result)
+        result = (job._encode_result or to_json)(result)
         size = len(json_text(result))
     except Exception as error:
         log.warning("%s %s succeeded, but its result is not stored: %s", job.lease["kind"], job.execution_id, error)
@@ -36,6 +39,8 @@ def success(job: Job, result: Any) -> Report:
 
 
 def failure(job: Job, error: BaseException) -> Report:
+    if isinstance(job, Group):
+        return _of_group(job, error)
     if isinstance(error, GiveBack):
         return release(_cut(_message(error), 1_000), _millis(error, 86_400))
     if job.stop_reason == _WORKER_STOPPED:
@@ -50,6 +55,19 @@ def failure(job: Job, error: BaseException) -> Report:
     retry_in_ms = _millis(error, 2_592_000) if isinstance(error, RetryIn) else None
     retryable = not isinstance(error, NotRetryable)
     return {"action": "fail", "error": described, "retryable": retryable, "retry_in_ms": retry_in_ms}
+
+
+def _of_group(group: Group, returned: Any) -> Report:
+    """Has the report of each member under "members". An exception that several members share is logged once."""
+    failures: dict[tuple[int, str | None], Report] = {}
+    reports, outcomes = [], group.outcomes(returned)
+    for member, outcome in zip(group.members, outcomes):
+        if not isinstance(outcome, BaseException):
+            reports.append(success(member, outcome))
+            continue
+        key = (id(outcome), member.stop_reason)
+        reports.append(failures.get(key) or failures.setdefault(key, failure(member, outcome)))
+    return {"members": reports}
 
 
 def release(reason: str, delay_ms: int | None = None) -> Report:

@@ -7,12 +7,13 @@ import contextlib
 import inspect
 import logging
 import threading
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterable
 from contextvars import Context
 from queue import SimpleQueue
-from typing import Any, Callable, Protocol
+from typing import Any, Callable, NamedTuple, Protocol
 
 from . import _django_hooks, _reports
+from ._bulk import BulkLimits
 from ._reports import Report
 from .job import Job, _current
 
@@ -22,20 +23,33 @@ Middleware = Callable[[Job], contextlib.AbstractContextManager[Any]]
 Finish = Callable[[Job, Report], None]
 
 
+class Sharing(NamedTuple):
+    """What jobs have in common. `Worker` describes the options."""
+
+    reuse_threads: bool = True
+    share_event_loop: bool = True
+
+
 class Handlers:
     """The user's code: handlers by kind, middleware and hooks."""
 
     def __init__(self) -> None:
         self.functions: dict[str | None, tuple[Function, bool]] = {}
+        #: The kinds whose function takes a `Group`.
+        self.bulk: dict[str, BulkLimits] = {}
         self.middleware: list[Middleware] = []
         self.startup: list[Callable[[], Any]] = []
         self.shutdown: list[Callable[[], Any]] = []
 
-    def add(self, kind: str | None, function: Function) -> None:
+    def add(self, kind: str | None, function: Function, bulk: BulkLimits | None = None) -> None:
         self.functions[kind] = (function, inspect.iscoroutinefunction(function))
+        if kind is not None:
+            self.bulk.pop(kind, None)
+            self.bulk.update({kind: bulk} if bulk else {})
 
     def extend(self, other: Handlers) -> None:
         self.functions.update(other.functions)
+        self.bulk.update(other.bulk)
         self.middleware += other.middleware
         self.startup += other.startup
         self.shutdown += other.shutdown
@@ -100,13 +114,17 @@ class Threads:
             self._count += 1
         self._queue.put((job, finish))
 
+    def start_alone(self, job: Job, finish: Finish) -> None:
+        """Uses a new thread, which ends with the job."""
+        threading.Thread(target=self._serve, args=([(job, finish)],), daemon=True, name="punctual-job").start()
+
     def close(self) -> None:
         for _ in range(self._count):
             self._queue.put(None)
 
-    def _serve(self) -> None:
+    def _serve(self, tasks: Iterable[tuple[Job, Finish]] | None = None) -> None:
         try:
-            while task := self._queue.get():
+            for task in tasks or iter(self._queue.get, None):
                 self._work(*task)
         except BaseException as error:
             self._on_crash(error)
@@ -116,9 +134,13 @@ class LocalRunner:
     """The `Runner` for this process. `loop` is the application's event loop; without one, a thread runs its own."""
 
     def __init__(
-        self, handlers: Handlers, on_crash: Callable[[BaseException], None], loop: asyncio.AbstractEventLoop | None = None
+        self,
+        handlers: Handlers,
+        on_crash: Callable[[BaseException], None],
+        sharing: Sharing,
+        loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
-        self._handlers, self._on_crash = handlers, on_crash
+        self._handlers, self._on_crash, self._sharing = handlers, on_crash, sharing
         self._threads = Threads(lambda job, finish: finish(job, self.run(job)), on_crash)
         self._given_loop = loop
         self._tasks: set[asyncio.Task[None]] = set()
@@ -150,8 +172,11 @@ class LocalRunner:
     def start(self, job: Job, running: int, finish: Finish) -> None:
         function, is_async = self._handlers.find(job)
         # A fresh context keeps one job's context variables from the next.
-        if not is_async:
-            self._threads.start(job, running, finish)
+        if not (is_async and self._sharing.share_event_loop):
+            if self._sharing.reuse_threads:
+                self._threads.start(job, running, finish)
+            else:
+                self._threads.start_alone(job, finish)
         elif asyncio._get_running_loop() is self._loop:
             Context().run(self._spawn, job, function, finish)
         else:
@@ -161,17 +186,18 @@ class LocalRunner:
         """Runs a job of either kind and blocks until it ends."""
         function, is_async = self._handlers.find(job)
 
+        def wait_for(work: Awaitable[Any]) -> Any:
+            return self._wait_for(_cancellable(job, work), self._sharing.share_event_loop)
+
         def call(job: Job) -> Any:
             result = function(job)
             # A plain decorator around a coroutine function looks like a plain function.
-            return (
-                self._wait_for(_cancellable(job, result)) if result is not None and inspect.isawaitable(result) else result
-            )
+            return wait_for(result) if result is not None and inspect.isawaitable(result) else result
 
         _django_hooks.refresh_connections()
         try:
             if is_async:
-                result = self._wait_for(_cancellable(job, self._handlers.call_async(job, function)))
+                result = wait_for(self._handlers.call_async(job, function))
             else:
                 result = Context().run(self._handlers.call, job, call)
         except BaseException as error:  # even SystemExit ends only this attempt
@@ -186,6 +212,9 @@ class LocalRunner:
 
     async def _run_async(self, job: Job, function: Function, finish: Finish) -> None:
         try:
+            # Handlers that block the loop may have kept this job waiting for too long.
+            if job.stop_reason is not None:
+                return finish(job, _reports.release(job.stop_reason))
             try:
                 report = _reports.success(job, await _cancellable(job, self._handlers.call_async(job, function)))
             except BaseException as error:
@@ -200,14 +229,17 @@ class LocalRunner:
         if inspect.isawaitable(result := hook()):
             self._wait_for(result)
 
-    def _wait_for(self, work: Awaitable[Any]) -> Any:
+    def _wait_for(self, work: Awaitable[Any], shares_loop: bool = True) -> Any:
         async def outcome() -> tuple[Any, BaseException | None]:
             try:
                 return await work, None
             except BaseException as error:  # a future would replace CancelledError and lose its stack
                 return None, error
 
-        result, error = asyncio.run_coroutine_threadsafe(outcome(), self._loop).result()
+        if shares_loop:
+            result, error = asyncio.run_coroutine_threadsafe(outcome(), self._loop).result()
+        else:
+            result, error = asyncio.run(outcome())
         if error is not None:
             raise error
         return result

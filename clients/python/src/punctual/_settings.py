@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import contextlib
 import os
 import re
 import ssl
@@ -23,14 +24,36 @@ def tenant(given: str | None) -> str:
     return given or os.environ.get("PUNCTUAL_TENANT") or "default"
 
 
-def token(given: str | None) -> str | None:
-    """The argument, else the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN."""
-    if given:
-        return _checked_token(given, "the token argument")
-    if path := os.environ.get("PUNCTUAL_TOKEN_FILE"):
-        return read_token("PUNCTUAL_TOKEN_FILE", path)
-    text = os.environ.get("PUNCTUAL_TOKEN")
-    return _checked_token(text, "PUNCTUAL_TOKEN") if text else None
+class Token:
+    """The argument, else the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN. Threads may share it."""
+
+    def __init__(self, given: str | None) -> None:
+        self._path = None if given else os.environ.get("PUNCTUAL_TOKEN_FILE")
+        self._variable = None if given else os.environ.get("PUNCTUAL_TOKEN")
+        self.text = _checked_token(given, "the token argument") if given else next(iter(self._candidates()), None)
+
+    def header(self) -> bytes:
+        return f"Authorization: Bearer {self.text}\r\n".encode() if self.text else b""
+
+    def replace(self, rejected: bytes) -> bool:
+        """After a 401 for this header: rereads the file, and returns whether there is another token to try."""
+        if self._path and self.header() == rejected:
+            with contextlib.suppress(ValueError):  # the file is being replaced
+                self.text = next((one for one in self._candidates() if one != self.text), self.text)
+        return self.header() != rejected
+
+    def _candidates(self) -> list[str]:
+        """Raises the first source's error only if no source has a token."""
+        found, errors = [], []
+        for source, given in (("PUNCTUAL_TOKEN_FILE", self._path), ("PUNCTUAL_TOKEN", self._variable)):
+            try:
+                if given:
+                    found.append(read_token(source, given) if source.endswith("FILE") else _checked_token(given, source))
+            except ValueError as error:
+                errors.append(error)
+        if errors and not found:
+            raise errors[0]
+        return found
 
 
 def jwt_file() -> str | None:

@@ -10,7 +10,7 @@ from time import monotonic
 from typing import NamedTuple, cast
 
 from . import _settings
-from ._http import Pool, Response
+from ._http import Pool
 from ._protocol import Request, Settings, json_text
 from .calls import Problem
 from .errors import Error, Refused, Unavailable
@@ -62,11 +62,11 @@ class JwtLogin:
             return header
         return await asyncio.to_thread(self.header, timeout)
 
-    def is_revoked(self, header: bytes, response: Response) -> bool:
-        """Whether the server rejected this token. If so, the next request gets a new one."""
-        if response.status == 401 and self._token and self._token.header == header:
+    def replace(self, rejected: bytes) -> bool:
+        """After a 401 for this header: makes the next request get a new token, so it always returns True."""
+        if self._token and self._token.header == rejected:
             self._token = None
-        return response.status == 401
+        return True
 
     def _renew(self) -> None:
         try:

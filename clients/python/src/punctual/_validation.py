@@ -63,7 +63,9 @@ def millis(span: Any) -> float | None:
 
 def _refused(status: int, code: str, pointer: str, problem: str) -> Refused:
     errors = [{"pointer": pointer, "detail": problem}]
-    return Refused(status, cast(Problem, {"code": code, "status": status, "detail": f"{pointer} {problem}", "errors": errors}))
+    return Refused(
+        status, cast(Problem, {"code": code, "status": status, "detail": f"{pointer} {problem}", "errors": errors})
+    )
 
 
 def _require(is_valid: object, pointer: str, problem: str) -> None:

@@ -1,8 +1,9 @@
-"""Converts Python values to JSON values, and back according to type annotations."""
+"""Converts Python values to JSON values, and back according to type annotations. `_codec` checks that nothing is lost."""
 
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import dataclasses
 import inspect
 import json
@@ -12,9 +13,9 @@ import types
 import typing
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumMeta
 from pathlib import PurePath
-from typing import Any, Callable
+from typing import Any, Callable, NamedTuple, TypeVar
 from uuid import UUID
 
 if sys.version_info >= (3, 14):
@@ -29,6 +30,36 @@ _SEQUENCES = (list, collections.abc.Sequence, collections.abc.Iterable, collecti
 _SETS = (set, collections.abc.Set)
 _MAPPINGS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
 _hints: dict[Any, dict[str, Any]] = {}
+T = TypeVar("T")
+
+
+class Registration(NamedTuple):
+    name: str
+    encode: Callable[[Any], Any]
+    decode: Callable[[Any], Any]
+
+
+registrations: dict[type, Registration] = {}
+
+
+def register_type(kind: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T], *, name: str | None = None) -> None:
+    """Lets tasks take and return values of this class and its subclasses. Call it in producers and in workers.
+
+    `encode` returns a value that can be sent, and `decode` rebuilds the original from it. `enqueue` calls both, to check
+    that the value survives. `name` is stored with each job and defaults to the name of the class.
+    """
+    if kind in (str, int, float, bool, type(None), list, dict, object) or not isinstance(kind, type):
+        raise TypeError(f"cannot register {kind!r}; give a class other than object and JSON's own types")
+    name = name or kind.__qualname__
+    for other, registration in registrations.items():
+        # A module that is reloaded registers its classes again.
+        if registration.name == name and (other.__module__, other.__qualname__) != (kind.__module__, kind.__qualname__):
+            raise ValueError(f"another type is already registered as {name!r}; pass name= to one of them")
+    registrations[kind] = Registration(name, encode, decode)
+
+
+def registration_of(kind: type) -> Registration | None:
+    return next((registrations[base] for base in kind.__mro__ if base in registrations), None) if registrations else None
 
 
 def to_json(value: Any, depth: int = 0) -> Any:
@@ -40,12 +71,16 @@ def to_json(value: Any, depth: int = 0) -> Any:
         if not abs(value) <= sys.float_info.max:
             raise ValueError("JSON cannot hold NaN, infinity or numbers beyond 1.8e308")
         return value
+    if registrations and (registration := registration_of(kind)):
+        return to_json(registration.encode(value), depth)
     if isinstance(value, (collections.abc.Mapping, list, tuple, set, frozenset)):
         if depth >= _DEPTH_MAX:
             raise ValueError(f"the value contains itself or is nested more than {_DEPTH_MAX} levels deep")
         if isinstance(value, collections.abc.Mapping):
             return {key if type(key) is str else _key(key): to_json(one, depth + 1) for key, one in value.items()}
-        return [to_json(one, depth + 1) for one in value]
+        items = [to_json(one, depth + 1) for one in value]
+        # Sorted, so that equal sets give the same unique key and the same schedule in every process.
+        return sorted(items, key=repr) if isinstance(value, (set, frozenset)) else items
     return to_json(_simplified(value), depth)
 
 
@@ -145,40 +180,120 @@ def _resolved(annotation: Any, scope: dict[str, Any]) -> Any:
 
 def from_json(value: Any, hint: Any) -> Any:
     """Rebuilds the annotated type from a JSON value. Values of other types, and of JSON's own, pass unchanged."""
-    if type(value) is hint or hint is Any or value is None:
-        return value
-    hint = getattr(hint, "__supertype__", hint)  # NewType
-    if type(hint).__name__ == "TypeAliasType":
-        return from_json(value, hint.__value__)
-    origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
-    if origin in _UNIONS:
-        return _from_union(value, arguments)
-    if origin is typing.Literal:
-        return next((one for one in arguments if to_json(one) == value), value)
-    if not isinstance(origin, type):
-        return value
-    if origin is tuple and arguments and arguments[-1] is not ...:
-        if len(_expect(value, list)) != len(arguments):
-            raise ValueError(f"expected {len(arguments)} items, got {len(value)}")
-        return tuple(map(from_json, value, arguments))
-    if origin in (*_SEQUENCES, *_SETS, frozenset, tuple):
-        items = [from_json(one, arguments[0] if arguments else Any) for one in _expect(value, list)]
-        return items if origin in _SEQUENCES else set(items) if origin in _SETS else origin(items)
-    if origin in _MAPPINGS:
-        keys, values = arguments or (Any, Any)
-        return {_from_key(key, keys): from_json(one, values) for key, one in _expect(value, dict).items()}
-    return _instance(value, origin)
+    return value if type(value) is hint or hint is Any else Reader().read(value, hint)
 
 
-def _instance(value: Any, kind: Any) -> Any:
+def unaliased(hint: Any) -> Any:
+    """The type behind a `NewType` or a `type` statement."""
+    while hasattr(hint, "__supertype__") or type(hint).__name__ == "TypeAliasType":
+        hint = hint.__supertype__ if hasattr(hint, "__supertype__") else hint.__value__
+    return hint
+
+
+def is_typed_dict(kind: type) -> bool:
+    return issubclass(kind, dict) and hasattr(kind, "__total__")
+
+
+def is_named_tuple(kind: type) -> bool:
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
+class Reader:
+    """One run of `from_json`. Every rule that version 0.2.0 lacks must set `differs_from_0_2`."""
+
+    #: Whether a worker of version 0.2.0 may read the value differently.
+    differs_from_0_2 = False
+    _wrong_literals = 0
+
+    def read(self, value: Any, hint: Any) -> Any:
+        if type(value) is hint or hint is Any or value is None:
+            return value
+        hint = getattr(hint, "__supertype__", hint)  # NewType
+        if type(hint).__name__ == "TypeAliasType":
+            return self.read(value, hint.__value__)
+        origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+        if origin in _UNIONS:
+            return self._union(value, arguments)
+        if origin is typing.Literal:
+            matches = [one for one in arguments if to_json(one) == value]
+            self._wrong_literals += not matches
+            return matches[0] if matches else value
+        if not isinstance(origin, type):
+            return value
+        if registration := registration_of(origin):
+            self.differs_from_0_2 = True
+            # The job may be older than the registration.
+            with contextlib.suppress(Exception):
+                return registration.decode(value)
+        if origin is tuple and arguments and arguments[-1] is not ...:
+            if len(_expect(value, list)) != len(arguments):
+                raise ValueError(f"expected {len(arguments)} items, got {len(value)}")
+            return tuple(map(self.read, value, arguments))
+        if origin in (*_SEQUENCES, *_SETS, frozenset, tuple):
+            items = [self.read(one, arguments[0] if arguments else Any) for one in _expect(value, list)]
+            return items if origin in _SEQUENCES else set(items) if origin in _SETS else origin(items)
+        if origin in _MAPPINGS:
+            keys, values = arguments or (Any, Any)
+            return {self._key(key, keys): self.read(one, values) for key, one in _expect(value, dict).items()}
+        if _is_model(origin) or not (dataclasses.is_dataclass(origin) or is_typed_dict(origin) or is_named_tuple(origin)):
+            return _instance(value, origin, registration)
+        return self._record(value, origin, arguments)
+
+    def _record(self, value: Any, kind: Any, arguments: tuple[Any, ...]) -> Any:
+        fields = hints(kind)
+        if arguments:
+            self.differs_from_0_2 = True
+            bound = dict(zip(getattr(kind, "__parameters__", ()), arguments))
+            fields = {name: _substituted(hint, bound) for name, hint in fields.items()}
+        if is_named_tuple(kind):
+            return kind(*(self.read(one, fields.get(name, Any)) for name, one in zip(kind._fields, _expect(value, list))))
+        return kind(**{name: self.read(one, fields.get(name, Any)) for name, one in _expect(value, dict).items()})
+
+    def _key(self, key: str, hint: Any) -> Any:
+        is_json = isinstance(hint, type) and issubclass(hint, (int, float))
+        if (
+            not is_json
+            and isinstance(hint, EnumMeta)
+            and not any(isinstance(one.value, str) for one in typing.cast(Any, hint))
+        ):
+            is_json = self.differs_from_0_2 = True
+        return self.read(json.loads(key) if is_json else key, hint)
+
+    def _union(self, value: Any, members: tuple[Any, ...]) -> Any:
+        """The first member that fits wins. One whose `Literal` does not match is the last resort."""
+        failure: Exception | None = None
+        last_resorts: list[Any] = []
+        before = self._wrong_literals
+        for member in members:
+            self._wrong_literals = before
+            is_scalar = member in (str, int, float, bool, type(None))
+            if is_scalar and not (type(value) is member or (member is float and type(value) is int)):
+                continue
+            try:
+                result = value if is_scalar else self.read(value, member)
+            except (TypeError, ValueError, ArithmeticError) as error:
+                failure = error
+                continue
+            if self._wrong_literals == before:
+                self.differs_from_0_2 |= bool(last_resorts)
+                return result
+            last_resorts.append(result)
+        if failure and not last_resorts:
+            raise failure
+        self._wrong_literals = before + len(last_resorts)
+        return last_resorts[0] if last_resorts else value
+
+
+def _substituted(hint: Any, bound: dict[Any, Any]) -> Any:
+    if isinstance(hint, TypeVar):
+        return bound.get(hint, hint)
+    parameters = getattr(hint, "__parameters__", ()) if typing.get_origin(hint) else ()
+    return hint[tuple(bound.get(one, one) for one in parameters)] if parameters else hint
+
+
+def _instance(value: Any, kind: Any, registration: Registration | None) -> Any:
     if _is_model(kind):
         return kind.model_validate_json(json.dumps(value))
-    if dataclasses.is_dataclass(kind) or (issubclass(kind, dict) and hasattr(kind, "__total__")):
-        build: Callable[..., Any] = typing.cast(Any, kind)
-        fields = hints(kind)
-        return build(**{name: from_json(one, fields.get(name, Any)) for name, one in _expect(value, dict).items()})
-    if issubclass(kind, tuple) and hasattr(kind, "_fields"):
-        return kind(*(from_json(one, hints(kind).get(name, Any)) for name, one in zip(kind._fields, _expect(value, list))))
     if issubclass(kind, Enum):
         return kind(value)
     if issubclass(kind, (datetime, date, time)):
@@ -187,29 +302,10 @@ def _instance(value: Any, kind: Any) -> Any:
         return timedelta(seconds=value)
     if issubclass(kind, (UUID, PurePath)):
         return kind(_expect(value, str))
-    return Decimal(str(value)) if kind is Decimal else value
-
-
-def _from_key(key: str, hint: Any) -> Any:
-    is_number = isinstance(hint, type) and issubclass(hint, (int, float))
-    return from_json(json.loads(key) if is_number else key, hint)
-
-
-def _from_union(value: Any, members: tuple[Any, ...]) -> Any:
-    """The first member that fits wins."""
-    failure: Exception | None = None
-    for member in members:
-        if member in (str, int, float, bool, type(None)):
-            if type(value) is member or (member is float and type(value) is int):
-                return value
-            continue
-        try:
-            return from_json(value, member)
-        except (TypeError, ValueError, ArithmeticError) as error:
-            failure = error
-    if failure:
-        raise failure
-    return value
+    if kind is Decimal:
+        return Decimal(str(value))
+    # No built-in rule applies, so the error of the registered function counts.
+    return registration.decode(value) if registration else value
 
 
 def _expect(value: Any, kind: type) -> Any:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import inspect
 import re
 import socket
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Callable, Literal, Protocol, TypeVar, cast, overload
 
-from . import _settings
+from . import _bulk, _key_limits, _settings
+from ._definition import READS_NOTES, BulkDefinition, Definition
 from ._periodic import Schedules
 from ._runner import Handlers
 from .async_client import AsyncClient
@@ -20,13 +23,15 @@ from .errors import Error
 from .handle import Handle
 from .job import Job
 from .submission import Duration, Submission, TaskOptions, _check_names, _span, _submit_all
-from .task import AsyncTask, Definition, Enqueuer, P, R, Task
+from .task import AsyncTask, BulkTask, Enqueuer, P, R, Task
 from .worker import F, Hook, Worker
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[Submission], Any])
+T = TypeVar("T")
+_LABELS_MAX = 32
 
 
 class TaskDecorator(Protocol):
@@ -34,6 +39,10 @@ class TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
     @overload
     def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+
+class BulkTaskDecorator(Protocol):
+    def __call__(self, function: Callable[[list[T]], Any], /) -> BulkTask[[T], Any]: ...
 
 
 class BatchError(Error):
@@ -64,6 +73,8 @@ class App:
         self._given_tenant, self._queue = tenant, queue
         self._handlers = Handlers()
         self._schedules: dict[str, dict[str, Any]] = {}
+        # The limits of the concurrency keys that are named where a task is defined.
+        self._key_limits: dict[str, _key_limits.Declared] = {}
         self._before_enqueue: list[Callable[[Submission], Any]] = []
         if client is not None:
             self.client = client
@@ -80,10 +91,13 @@ class App:
     def async_client(self) -> AsyncClient:
         """Has the settings of `client`."""
         like = self.client
-        return AsyncClient(
-            like.servers, token=like._token, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching,
+        client = AsyncClient(
+            like.servers, token=like._token.text, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching,
             follow_leader=like._nodes._probes,
         )  # fmt: skip
+        if like._token.text:
+            client._token = like._token
+        return client
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
@@ -96,17 +110,31 @@ class App:
         _check_names(options, TaskOptions)
 
         def register(function: Callable[..., Any]) -> Enqueuer[..., Any]:
-            definition = Definition(name or function.__name__, function)
-            if definition.name in self.tasks:
-                raise ValueError(f"there is already a task named {definition.name!r}; pass name= to one of them")
             kind = AsyncTask if inspect.iscoroutinefunction(function) else Task
-            task: Enqueuer[..., Any] = kind(self, definition, {**options, "queue": options.get("queue") or self._queue})
-            functools.update_wrapper(cast(Any, task), function, updated=())
-            self._handlers.add(definition.name, definition.handler())
-            self.tasks[definition.name] = task
-            return task
+            return self._register(kind, Definition(name or function.__name__, function), options)
 
         return register if function is None else register(function)
+
+    def bulk_task(
+        self,
+        *,
+        max_size: int = 100,
+        max_wait: float | timedelta = 1.0,
+        name: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> BulkTaskDecorator:
+        """Registers a function that takes the items of up to `max_size` jobs as a list. `enqueue` takes one item.
+
+        A worker waits up to `max_wait` seconds for the list to fill. The function returns None if all jobs succeeded, or a
+        list with a result or an exception for each item. If it raises, all of them fail.
+        """
+        _check_names(options, TaskOptions)
+        limits = _bulk.limits(max_size, max_wait)
+
+        def register(function: Callable[..., Any]) -> Any:
+            return self._register(BulkTask, BulkDefinition(name or function.__name__, function, limits), options)
+
+        return register
 
     def periodic(
         self,
@@ -149,12 +177,15 @@ class App:
             schedule_id = f"{self.name or 'app'}.{re.sub('[:/]', '.', (name or task.name).lower())}"
             if schedule_id in self._schedules:
                 raise ValueError(f"there is already a periodic task named {schedule_id!r}; pass name= to one of them")
+            placed = task.options(**options)
+            if limits := _key_limits.declared(placed._options):
+                self._key_limits[limits.key] = limits
             self._schedules[schedule_id] = {
-                **task.options(**options)._fields,
+                **placed._body((), arguments or {}),
                 **{field: value for field, value in policies.items() if value is not None},
                 "rule": {field: value for field, value in rule.items() if value is not None},
-                "payload": task._definition.payload((), arguments or {}),
             }
+            task._definition.forget_types()
             task._definition.schedules.append(schedule_id)
             return task
 
@@ -186,8 +217,8 @@ class App:
         results: list[Handle[Any] | Error] = []
         for one, outcome in zip(listed, _submit_all(self.client, listed)):
             task = self.tasks.get(one.kind or "")
-            result_type = task._definition.result_type if task else Any
-            results.append(outcome if isinstance(outcome, Error) else Handle(self, one.tenant, outcome, result_type))
+            result = task._definition.result if task else (Any, None)
+            results.append(outcome if isinstance(outcome, Error) else Handle(self, one.tenant, outcome, *result))
         handles = [one for one in results if isinstance(one, Handle)]
         if len(handles) < len(results):
             raise BatchError(results)
@@ -195,13 +226,17 @@ class App:
 
     def create_batch(self, **options: Unpack[BatchOptions]) -> BatchHandle:
         """Creates an open batch. Use it in a `with` block, or call `seal` after adding its jobs."""
-        created = self.client.create_batch(self.tenant, _creation(options, self.tenant, self._queue))
-        return self.batch(created["batch_id"])
+        body = _creation(options, self.tenant, self._queue)
+        for follow_up in _with_key_limits(options):
+            follow_up._write_key_limits(self.client)
+        return self.batch(self.client.create_batch(self.tenant, body)["batch_id"])
 
     async def create_batch_async(self, **options: Unpack[BatchOptions]) -> AsyncBatchHandle:
         """`create_batch` for asyncio."""
-        created = await self.async_client.create_batch(self.tenant, _creation(options, self.tenant, self._queue))
-        return self.async_batch(created["batch_id"])
+        body = _creation(options, self.tenant, self._queue)
+        for follow_up in _with_key_limits(options):
+            await asyncio.to_thread(follow_up._write_key_limits, self.client)
+        return self.async_batch((await self.async_client.create_batch(self.tenant, body))["batch_id"])
 
     def batch(self, source: str | Job) -> BatchHandle:
         """The batch with this id, or the one that a job is a member or a follow-up of.
@@ -214,16 +249,22 @@ class App:
         """`batch` for asyncio."""
         return AsyncBatchHandle(self, *self._locate_batch(source))
 
-    def sync_schedules(self, *, prune: bool = False, force: bool = False) -> dict[str, str]:
+    def sync_schedules(self, *, prune: bool = False, force: bool = False, cancel: bool = False) -> dict[str, str]:
         """Writes the periodic tasks to the server, and returns the outcome for each schedule. Workers do this at startup.
 
         `prune` deletes this app's schedules that are no longer in the code; use it after a deploy has finished.
+        `cancel` also cancels the open jobs of the pruned schedules, which no worker may be able to run any more.
         `force` also overwrites a newer version's definition, and a schedule that this app did not create.
         """
         if prune and self.name is None:
             raise ValueError('pruning needs a named app, such as App("billing"), to tell its schedules from others')
+        if cancel and not prune:
+            raise ValueError("cancel applies to the jobs of pruned schedules, so it needs prune")
         schedules = self._declared_schedules()
-        return {**schedules.sync(force), **(schedules.prune() if prune else {})}
+        outcomes = schedules.sync(force)
+        if not prune:
+            schedules.warn_about_leftovers()
+        return {**outcomes, **(schedules.prune(cancel) if prune else {})}
 
     def worker(
         self,
@@ -235,8 +276,11 @@ class App:
         stop_grace: float = 5.0,
         prefetch: int | None = None,
         sync: bool = True,
+        reuse_threads: bool = True,
+        share_event_loop: bool = True,
+        health_listen: str | None = None,
     ) -> Worker:
-        """A `Worker` for this app's tasks. `sync`: keep the schedules in sync.
+        """A `Worker` for this app's tasks. `sync`: keep the schedules and key limits in sync.
 
         `queues` is in order of preference. By default, the worker takes turns among all queues that the tasks name.
         """
@@ -245,23 +289,43 @@ class App:
         named = [fields["queue"] for fields in (*(task._fields for task in self.tasks.values()), *self._schedules.values())]
         if any("each" in schedule for schedule in self._schedules.values()):
             labels = {"host": socket.gethostname(), **(labels or {})}
+        if len(labels or ()) < _LABELS_MAX:
+            labels = {**READS_NOTES, **(labels or {})}
         worker = Worker(
             queues or list(dict.fromkeys(named)), self.client,
             slots=slots, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
+            reuse_threads=reuse_threads, share_event_loop=share_event_loop, health_listen=health_listen,
         )  # fmt: skip
         worker._rotates_queues = not queues
         worker._handlers.extend(self._handlers)
-        if sync and self._schedules:
-
-            def sync_schedules() -> None:
-                self._declared_schedules().keep_in_sync(worker._over, worker._give_up)
-
-            worker._background.append(sync_schedules)
+        if sync:
+            self._sync_in_background(worker)
         return worker
 
     def run(self, queues: str | Sequence[str] | None = None, **options: Any) -> None:
         """Runs a worker until SIGTERM or SIGINT. Takes the arguments of `worker`."""
         self.worker(queues, **options).run()
+
+    def _register(self, kind: Any, definition: Definition, options: Mapping[str, Any]) -> Enqueuer[..., Any]:
+        if definition.name in self.tasks:
+            raise ValueError(f"there is already a task named {definition.name!r}; pass name= to one of them")
+        task: Enqueuer[..., Any] = kind(self, definition, {**options, "queue": options.get("queue") or self._queue})
+        # Without a key here, each call to `options` has to name one.
+        limits = _key_limits.declared(options) if options.get("concurrency_key") else None
+        if limits and self._key_limits.setdefault(limits.key, limits) != limits:
+            raise ValueError(f"another task gives the concurrency key {limits.key!r} other limits; use the same ones")
+        functools.update_wrapper(cast(Any, task), definition.function, updated=())
+        self._handlers.add(definition.name, definition.handler(), definition.bulk)
+        self.tasks[definition.name] = task
+        return task
+
+    def _sync_in_background(self, worker: Worker) -> None:
+        def sync_schedules() -> None:
+            self._declared_schedules().keep_in_sync(worker._over, worker._give_up)
+
+        # A named app without periodic tasks may have had some, which the worker warns about.
+        if self._schedules or self._key_limits or self.name:
+            worker._background.append(sync_schedules)
 
     def _locate_batch(self, source: str | Job) -> tuple[str, str, str | None]:
         """The tenant, the batch id, and the job that adds members."""
@@ -273,4 +337,8 @@ class App:
         return source.lease["tenant"], batch_id, source.execution_id
 
     def _declared_schedules(self) -> Schedules:
-        return Schedules(self.client, self.tenant, self.name or "app", self._schedules)
+        return Schedules(self.client, self.tenant, self.name or "app", self._schedules, self._key_limits.values())
+
+
+def _with_key_limits(batch_options: Mapping[str, Any]) -> list[Submission]:
+    return [one for one in batch_options.values() if isinstance(one, Submission) and one._limits]

@@ -117,7 +117,8 @@ class AsyncClient(Settings, AsyncCalls):
                 await asyncio.sleep(request.pause_after(error))
 
     async def _try(self, state: _LoopState, request: Request) -> Any:
-        if request.wait:
+        # A single try has a deadline of its own, which the wait for earlier requests would ignore.
+        if request.wait or not request.is_retried:
             return await self._exchange(state, request)
         async with state.requests:
             if request.until <= monotonic():
@@ -126,14 +127,14 @@ class AsyncClient(Settings, AsyncCalls):
 
     async def _exchange(self, state: _LoopState, request: Request, is_repeat: bool = False) -> Any:
         login = self._login
-        header = await login.header_async(request.timeout()) if login else b""
+        header = await login.header_async(request.timeout()) if login else self._token.header()
         server = self._nodes.current
         pool = state.pools.get(server) or state.pools.setdefault(server, AsyncPool(server, self._ssl))
         try:
             response = await pool.exchange(request.line + header, request.rest, request.timeout())
         except OSError as error:
             raise request.unreachable(server, error) from error
-        if login and login.is_revoked(header, response) and not is_repeat:
+        if response.status == 401 and (login or self._token).replace(header) and not is_repeat:
             return await self._exchange(state, request, is_repeat=True)
         return request.result(server, response)
 

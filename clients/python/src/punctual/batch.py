@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 from urllib.parse import urlencode
 
+from ._deadline import Deadline
 from .calls import Batch, CreateBatch, _part
 from .errors import Error
 from .submission import Duration, Submission, _check_names, _span
@@ -73,11 +74,11 @@ class _Reference:
         return TimeoutError(f"batch {self.id} still has {batch['counts']['open']} unfinished jobs")
 
 
-def _pauses(timeout: float | None) -> Iterator[float]:
+def _pauses(deadline: Deadline) -> Iterator[float]:
     """The pause before each poll, until the timeout."""
-    until, pause = time.monotonic() + (float("inf") if timeout is None else timeout), 0.02
+    pause = 0.02
     yield 0.0
-    while (left := until - time.monotonic()) > 0:
+    while left := deadline.left():
         yield min(pause, left)
         pause = min(pause * 1.5, _POLL_SECONDS_MAX)
 
@@ -98,9 +99,10 @@ class BatchHandle(_Reference):
 
     def wait(self, timeout: float | None = None) -> Batch:
         """Returns the batch when it has ended, in any `state`. Raises `TimeoutError` after `timeout` seconds."""
-        for pause in _pauses(timeout):
+        deadline = Deadline(timeout)
+        for pause in _pauses(deadline):
             time.sleep(pause)
-            batch: Batch = self._app.client.call("GET", self._path, headers=_WAITING)
+            batch: Batch = deadline.get(self._app.client, self._path, _WAITING)
             if batch["ended_at"]:
                 return batch
         raise self._timeout_error(batch)
@@ -138,9 +140,10 @@ class AsyncBatchHandle(_Reference):
 
     async def wait(self, timeout: float | None = None) -> Batch:
         """Returns the batch when it has ended, in any `state`. Raises `TimeoutError` after `timeout` seconds."""
-        for pause in _pauses(timeout):
+        deadline = Deadline(timeout)
+        for pause in _pauses(deadline):
             await asyncio.sleep(pause)
-            batch: Batch = await self._app.async_client.call("GET", self._path, headers=_WAITING)
+            batch: Batch = await deadline.get_async(self._app.async_client, self._path, _WAITING)
             if batch["ended_at"]:
                 return batch
         raise self._timeout_error(batch)

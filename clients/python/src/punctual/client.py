@@ -76,7 +76,7 @@ class Client(Settings, Calls):
 
     `server`: one URL or several, as a list or separated by commas (default: PUNCTUAL_SERVER, else http://127.0.0.1:7070).
     `token`: the API token (default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN, else one that is
-    obtained and renewed with PUNCTUAL_JWT_FILE).
+    obtained and renewed with PUNCTUAL_JWT_FILE). If the server rejects the file's token, the file is read again.
     `timeout`: seconds for a request including retries, plus any `wait_ms`.
     `ssl_context`: for https (default: trust PUNCTUAL_CA_FILE, else the system's authorities).
     `batching`: combine concurrent `submit_execution` calls into batch requests.
@@ -124,14 +124,14 @@ class Client(Settings, Calls):
 
     def _try(self, request: Request, is_repeat: bool = False) -> Any:
         login = self._login
-        header = login.header(request.timeout()) if login else b""
+        header = login.header(request.timeout()) if login else self._token.header()
         server = self._nodes.current
         pool = self._pools.get(server) or self._pools.setdefault(server, Pool(server, self._ssl))
         try:
             response = pool.exchange(request.line + header, request.rest, request.timeout())
         except OSError as error:
             raise request.unreachable(server, error) from error
-        if login and login.is_revoked(header, response) and not is_repeat:
+        if response.status == 401 and (login or self._token).replace(header) and not is_repeat:
             return self._try(request, is_repeat=True)
         return request.result(server, response)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._values import from_json
-from .calls import CancelResult, Execution
+from ._codec import decode_whole, has_notes
+from ._deadline import Deadline
+from ._type_notes import Scope
+from .calls import CancelResult, Execution, _part
 from .errors import Error
 
 if TYPE_CHECKING:
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 _FINAL_STATES = ("succeeded", "cancelled", "dead_lettered", "expired")
-_POLL_SECONDS = 20.0
 
 
 class TaskFailed(Error):
@@ -32,43 +32,42 @@ class TaskFailed(Error):
 
 
 class ResultUnavailable(Error):
-    """The result was too large or was not JSON, or it is that of a parent that did not succeed."""
+    """The result was too large or could not be stored unchanged, or it is that of a parent that did not succeed."""
 
 
 class _Reference(Generic[R]):
-    def __init__(self, app: App, tenant: str, execution_id: str, result_type: Any = Any) -> None:
+    def __init__(self, app: App, tenant: str, execution_id: str, result_type: Any = Any, scope: Scope | None = None) -> None:
         #: The execution id.
         self.id = execution_id
         self.tenant = tenant
-        self._app, self._result_type = app, result_type
+        self._app, self._result_type, self._scope = app, result_type, scope
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.tenant}/{self.id}>"
 
-    def _is_final(self, execution: Execution, until: float | None) -> bool:
+    def _path(self) -> str:
+        return f"/v1/tenants/{_part(self.tenant)}/executions/{_part(self.id)}"
+
+    def _is_final(self, execution: Execution, deadline: Deadline) -> bool:
         # `finished_at` also covers final states that a later server may add.
         if execution["state"] in _FINAL_STATES or execution.get("finished_at"):
             return True
-        if until is not None and until <= monotonic():
+        if not deadline.left():
             raise TimeoutError(f"{execution['kind']} {self.id} is still {execution['state']}")
         return False
 
     def _result(self, execution: Execution) -> R:
         if execution["state"] != "succeeded":
             raise TaskFailed(execution)
-        result: R = _restored(f"{execution['kind']} {self.id}", execution["result"], self._result_type)
+        result: R = _restored(f"{execution['kind']} {self.id}", execution["result"], self._result_type, self._scope)
         return result
 
 
-def _restored(job: str, stored: Any, result_type: Any) -> Any:
-    if isinstance(stored, dict) and stored.get("result_left_out") is True:
+def _restored(job: str, stored: Any, result_type: Any, scope: Scope | None = None) -> Any:
+    if isinstance(stored, dict) and stored.get("result_left_out") is True and not has_notes(stored):
         reason = stored.get("reason") or f"it has {stored.get('bytes')} bytes, and the limit is {stored.get('max')}"
         raise ResultUnavailable(f"{job} succeeded, but its result was not stored: {reason}")
-    return from_json(stored, result_type)
-
-
-def _wait_ms(until: float | None) -> int:
-    return int(1000 * (_POLL_SECONDS if until is None else min(max(until - monotonic(), 0) + 0.001, _POLL_SECONDS)))
+    return decode_whole(stored, result_type, scope or Scope([result_type], {}))
 
 
 class Handle(_Reference[R]):
@@ -76,10 +75,10 @@ class Handle(_Reference[R]):
 
     def result(self, timeout: float | None = None) -> R:
         """Waits for the task's return value. Raises `TaskFailed`, or `TimeoutError` after `timeout` seconds."""
-        until = None if timeout is None else monotonic() + timeout
+        deadline = Deadline(timeout)
         while True:
-            execution = self._app.client.get_execution(self.tenant, self.id, wait_ms=_wait_ms(until), view="basic")
-            if self._is_final(execution, until):
+            execution = deadline.get(self._app.client, self._path())
+            if self._is_final(execution, deadline):
                 return self._result(execution)
 
     def execution(self) -> Execution:
@@ -96,11 +95,10 @@ class AsyncHandle(_Reference[R]):
 
     async def result(self, timeout: float | None = None) -> R:
         """Waits for the task's return value. Raises `TaskFailed`, or `TimeoutError` after `timeout` seconds."""
-        until = None if timeout is None else monotonic() + timeout
+        deadline = Deadline(timeout)
         while True:
-            client = self._app.async_client
-            execution = await client.get_execution(self.tenant, self.id, wait_ms=_wait_ms(until), view="basic")
-            if self._is_final(execution, until):
+            execution = await deadline.get_async(self._app.async_client, self._path())
+            if self._is_final(execution, deadline):
                 return self._result(execution)
 
     async def execution(self) -> Execution:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 from contextvars import ContextVar
 from datetime import datetime
@@ -14,6 +15,7 @@ from ._values import to_json
 from .calls import Batch, Lease, ParentResult
 
 PROGRESS_MAX = 16_384
+_log = logging.getLogger("punctual")
 _WORKER_STOPPED = "the worker was stopped"
 _current: ContextVar[Job] = ContextVar("punctual_job")
 
@@ -51,9 +53,18 @@ class Job:
 
     # Class attributes, so that a job without a log costs nothing.
     _output: Output | None = None
-    _accepts_output = True
+    _accepts_output = _accepts_progress = True
+    # How often progress was set, and how many of those changes the server has. Each has one writer, so they need no lock.
+    _progress_count = _sent_progress_count = 0
+    # The earliest time at which unsent progress causes a renewal.
+    _progress_at = 0.0
+    _has_dropped_progress = False
+    # Since when a proxy rejects the job's report, although other requests get through.
+    _rejected_since: float | None = None
+    # Converts the handler's return value, if `to_json` is not to.
+    _encode_result: Callable[[Any], Any] | None = None
 
-    def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float) -> None:
+    def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float, must_confirm: bool = False) -> None:
         received = monotonic()
         self.lease = lease
         #: The payload as it was submitted.
@@ -66,13 +77,13 @@ class Job:
 
         left = lease["expires_in_ms"] / 1000
         limit = _seconds_between(server_time, lease["deadline_at"])
-        # `expires_in_ms` is cut short by a time limit that ends first. The lease itself then lasts longer.
-        self._length = lease["lease_ms"] / 1000 if limit is not None and limit <= left else left
+        # `expires_in_ms` is cut short by a time limit or a confirmation that is due first. The lease itself lasts longer.
+        self._length = lease["lease_ms"] / 1000 if must_confirm or (limit is not None and limit <= left) else left
         self._grace = min(grace, self._length / 5)
         self._limit_notice = min(self._grace, (limit or 0) / 10)
         self._time_up = None if limit is None else received + limit
         # After a long poll the lease's start is unknown, so a renewal has to confirm it before the job begins.
-        self._is_confirmed = received - sent <= left / 3
+        self._is_confirmed = not must_confirm and received - sent <= left / 3
         self._renew_at = sent + self._length / 3 if self._is_confirmed else received
         self._deadline = sent + 0.9 * self._length if self._is_confirmed else received + left
         self._ready_at = self._started_at = received
@@ -112,14 +123,17 @@ class Job:
             raise Stopped(self.stop_reason)
 
     def progress(self, value: Any) -> None:
-        """Saves a value with the next lease renewal. A later attempt finds it in `lease["progress"]`.
+        """Saves a value within a second, and before the job's outcome. A later attempt finds it in `lease["progress"]`.
 
-        Raises `TypeError` or `ValueError` if the value is not JSON or is larger than 16 KiB.
+        Raises `TypeError` or `ValueError` if the value is not JSON. A value over 16 KiB is dropped with a warning.
         """
         plain = to_json(value)
-        if (size := len(json_text(plain))) > PROGRESS_MAX:
-            raise ValueError(f"the progress value has {size} bytes of JSON, and the limit is {PROGRESS_MAX}")
-        self._progress = plain
+        if (size := len(json_text(plain))) <= PROGRESS_MAX:
+            self._set_progress(plain)
+        elif not self._has_dropped_progress:
+            self._has_dropped_progress = True
+            message = "the progress of job %s is not saved, because it has %d bytes of JSON and the limit is %d"
+            _log.warning(message, self.execution_id, size, PROGRESS_MAX)
 
     def log(self, *values: object) -> None:
         """Adds a line to the job's log, formatted as by `print`. It never raises, and never waits for the server."""
@@ -153,6 +167,17 @@ class Job:
         if self._time_up is None:
             return ending
         return min(ending, (self._time_up - self._limit_notice, "the attempt's time is up"))
+
+    def _set_progress(self, plain: Any) -> None:
+        if self._accepts_progress:
+            self._progress = plain
+            self._progress_count += 1
+
+    def _has_unsent_progress(self) -> bool:
+        return self._progress_count != self._sent_progress_count
+
+    def _next_renewal(self) -> float:
+        return min(self._renew_at, self._progress_at) if self._has_unsent_progress() else self._renew_at
 
     def _wants_renewal(self, now: float) -> bool:
         return not (self._is_lost or self._is_reporting) and now < self._deadline

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from ._leases import Leases
+from ._protocol import BAD_CONTENT, is_foreign
 from .client import Client
 from .errors import Refused, Unavailable
 from .job import Job, _current
@@ -63,7 +64,7 @@ def _append(client: Client, worker_id: str, jobs: list[Job]) -> float:
         response = client.call("POST", "/v1/leases:log", body, once_within=10.0)
     except (Refused, Unavailable) as error:
         _log.debug("the output of %d jobs could not be sent: %s", len(jobs), error)
-        if isinstance(error, Refused) and error.status in (400, 404, 413, 422):
+        if isinstance(error, Refused) and error.status in ((413,) if is_foreign(error) else (404, *BAD_CONTENT)):
             for _, output, _ in sent:
                 output.forget()
         return 0.0

@@ -7,12 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, TypedDict, Union
+from typing import TYPE_CHECKING, Any, TypedDict, Union, cast
 
+from . import _key_limits
 from ._batching import Item, Next
-from .calls import OnConflict, RetryPolicy, SubmitExecution, _part
+from .calls import OnConflict, Problem, Rate, RetryPolicy, RunIf, SubmitExecution, _part
 from .client import Client
-from .errors import Error, Unavailable
+from .errors import Error, Refused, Unavailable
 
 if TYPE_CHECKING:
     from .batch import AsyncBatchHandle, BatchHandle
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 #: A `timedelta`, a number of seconds, or text such as "1h30m".
 Duration = Union[timedelta, float, str]
+_SAME_FIELDS = ("queue", "priority", "concurrency_key", "key_slots", "execution_id", "run_if")
 
 
 class TaskOptions(TypedDict, total=False):
@@ -34,8 +36,18 @@ class TaskOptions(TypedDict, total=False):
     """The rest of the retry policy, such as `{"initial_backoff": "10s"}`."""
     timeout: Duration
     """The time limit of each attempt."""
+    expires_after: Duration
+    """The job expires unless it starts this soon after it is due."""
     concurrency_key: str
-    """Limits how many executions with this key run at once."""
+    """Jobs with this key share its limits. It limits nothing until `key_limit`, `key_rate` or an operator sets some."""
+    key_limit: int
+    """How many jobs with the concurrency key may run at once."""
+    key_rate: Rate
+    """How often jobs with the concurrency key may start, such as `{"count": 100, "per": "1m"}`."""
+    key_slots: int
+    """How much of the key's limit this job takes (default: 1)."""
+    unique_by_args: bool
+    """Derives `unique_key` from the task's name and its arguments."""
     labels: Mapping[str, str]
     """Names and values to find the execution by."""
     requires: Mapping[str, str]
@@ -51,12 +63,15 @@ class EnqueueOptions(TaskOptions, total=False):
     unique_key: str
     """At most one open execution has this key."""
     on_conflict: OnConflict
-    """What happens if the unique key is taken. The default, "return_existing", gives a handle of the existing execution."""
+    """What happens if the unique key is taken. By default, you get the handle of the existing execution if it is one of the
+    same task, and `Refused` otherwise."""
     idempotency_key: str
     """Enqueueing again with this key within 24 hours returns the first execution."""
     execution_id: str
     after: Sequence[Union[str, Handle[Any], AsyncHandle[Any]]]
-    """Executions that must succeed first."""
+    """Executions that must end first."""
+    run_if: RunIf
+    """How those must end: all "succeeded" (default), one "failed", or all "ended" in any way."""
     batch: Union[BatchHandle, AsyncBatchHandle]
     """Adds the job to this batch."""
     tenant: str
@@ -73,6 +88,11 @@ class Submission:
     traceparent: str | None = None
     batch: BatchHandle | AsyncBatchHandle | None = None
 
+    # Without annotations, so that they are no fields and the positional arguments of subclasses stay in place.
+    #: Whether it is an error if a job of another task holds the unique key.
+    requires_same_task = False
+    _limits = cast("_key_limits.Declared | None", None)
+
     @property
     def kind(self) -> str | None:
         """The name of the task."""
@@ -88,7 +108,27 @@ class Submission:
         return f"{path}?{self.batch._query}" if self.batch else path
 
     def _headers(self) -> dict[str, str | None]:
-        return {"Prefer": "return=minimal", "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
+        prefer = None if self.requires_same_task else "return=minimal"
+        return {"Prefer": prefer, "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
+
+    def _execution_id(self, response: Any) -> str:
+        """Raises `Refused` if the response is another task's job."""
+        execution_id: str = response["execution_id"]
+        if not self.requires_same_task or response.get("kind", self.kind) == self.kind:
+            return execution_id
+        # The server leaves the kind empty if the token may not read that job.
+        holder = f"of the task {response['kind']}" if response["kind"] else "in a queue that this token cannot read"
+        key = cast(Any, self.body).get("unique", {}).get("key")
+        detail = (
+            f"cannot enqueue {self.kind}: its unique key {key!r} is held by job {execution_id} {holder}. "
+            "All tasks share one set of keys: put the task's name into the key, or pass on_conflict="
+        )
+        problem = {"code": "unique_key_held", "status": 409, "detail": detail, "blocker": execution_id, "errors": []}
+        raise Refused(409, cast(Problem, problem))
+
+    def _write_key_limits(self, client: Client) -> None:
+        if self._limits:
+            _key_limits.write(client, self.tenant, self._limits)
 
 
 @lru_cache(maxsize=1_024)
@@ -111,12 +151,13 @@ def _check_names(options: Mapping[str, Any], allowed: type) -> None:
 def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a submission or schedule for these options."""
     given = {name: value for name, value in options.items() if value is not None}
-    fields = {name: given[name] for name in ("queue", "priority", "concurrency_key", "execution_id") if name in given}
+    fields = {name: given[name] for name in _SAME_FIELDS if name in given}
     fields.update({name: dict(given[name]) for name in ("labels", "requires", "retry") if name in given})
     if "max_attempts" in given:
         fields.setdefault("retry", {})["max_attempts"] = given["max_attempts"]
-    if "timeout" in given:
-        fields["timeouts"] = {"attempt": _span(given["timeout"])}
+    for option, timeout in (("timeout", "attempt"), ("expires_after", "start")):
+        if option in given:
+            fields.setdefault("timeouts", {})[timeout] = _span(given[option])
     if "delay" in given:
         fields["delay"] = _span(given["delay"])
     if "run_at" in given:
@@ -137,22 +178,31 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
     """
     keys = [one.idempotency_key or secrets.token_hex(16) for one in submissions]
     groups: dict[str, list[int]] = {}
-    for index, one in enumerate(submissions):
-        groups.setdefault(one._path(), []).append(index)
     results: dict[int, str | Error] = {}
     outage: Unavailable | None = None
+    for index, one in enumerate(submissions):
+        try:
+            if not outage:
+                one._write_key_limits(client)
+            groups.setdefault(one._path(), []).append(index)
+        except Error as error:
+            results[index], outage = error, error if isinstance(error, Unavailable) else None
     for path, indexes in groups.items():
-        items = [Item(submissions[index].body, keys[index], True, 0.0, submissions[index].traceparent) for index in indexes]
+        items = [
+            Item(one.body, keys[index], not one.requires_same_task, 0.0, one.traceparent)
+            for index, one in zip(indexes, map(submissions.__getitem__, indexes))
+        ]
         is_batched = len(items) > 1 and client._batching and not outage
         outcomes = client._submit_all(path, items) if is_batched else [Next.SEND_ALONE] * len(items)
         for index, outcome in zip(indexes, outcomes):
-            if isinstance(outcome, Next):
-                headers = {**submissions[index]._headers(), "Idempotency-Key": keys[index]}
-                try:
-                    outcome = outage or client.call("POST", path, submissions[index].body, None, headers, once_within)
-                except Error as error:
-                    outcome = error
+            one = submissions[index]
+            try:
+                if isinstance(outcome, Next):
+                    headers = {**one._headers(), "Idempotency-Key": keys[index]}
+                    outcome = outage or client.call("POST", path, one.body, None, headers, once_within)
+                results[index] = outcome if isinstance(outcome, Error) else one._execution_id(outcome)
+            except Error as error:
+                results[index] = outcome = error
             if isinstance(outcome, Unavailable) and (outcome.elsewhere or once_within is None):
                 outage = outcome
-            results[index] = outcome if isinstance(outcome, Error) else outcome["execution_id"]
     return [results[index] for index in range(len(submissions))]

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import functools
+import asyncio
 import inspect
-import re
-from collections.abc import Mapping
+import sys
+from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 
-from ._values import from_json, hints, signature, to_json
+from . import _key_limits
+from ._codec import has_notes
+from ._definition import READS_NOTES, Definition
+from ._values import to_json
 from .calls import SubmitExecution
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
-from .job import Job, current_job
+from .job import current_job
 from .submission import EnqueueOptions, Submission, _check_names, _fields
 
 if TYPE_CHECKING:
@@ -26,69 +29,16 @@ else:
 
     P = getattr(typing, "ParamSpec", TypeVar)("P")
 R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Any])
 
 
-class Definition:
-    """A task's name and function, and the conversion between its arguments and a payload."""
-
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}", name):
-            raise ValueError(
-                f"{name!r} is not a valid task name: pass name= with up to 128 letters, digits and ._:/-, "
-                "starting with a letter or digit"
-            )
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"task {name} is a generator, so calling it would not run its body")
-        self.name, self.function = name, function
-        #: The ids of the schedules that `App.periodic` declared for the task.
-        self.schedules: list[str] = []
-        self.signature = signature(function)
-        parameters = self.signature.parameters.values()
-        if any(one.kind in (one.POSITIONAL_ONLY, one.VAR_POSITIONAL) for one in parameters):
-            raise TypeError(f"task {name} has *args or positional-only parameters, but arguments are stored by name")
-        self._extra = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), None)
-        self._names = {one.name for one in parameters} - {self._extra}
-        self._required = {one.name for one in parameters if one.default is one.empty} - {self._extra}
-
-    @functools.cached_property
-    def types(self) -> dict[str, Any]:
-        # Resolved on first use, when the names that the annotations refer to exist.
-        return hints(inspect.unwrap(self.function))
-
-    @property
-    def result_type(self) -> Any:
-        return self.types.get("return", Any)
-
-    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
-        try:
-            if args or not self._required <= kwargs.keys() <= self._names:
-                named = self.signature.bind(*args, **kwargs).arguments
-                extra = named.pop(self._extra, {}) if self._extra else {}
-                kwargs = {**named, **extra}
-            return to_json(kwargs)
-        except TypeError as error:
-            raise TypeError(f"cannot enqueue {self.name}: {error}") from None
-
-    def arguments(self, job: Job) -> dict[str, Any]:
-        payload = {} if job.payload is None else job.payload
-        if not isinstance(payload, dict):
-            raise TypeError(f"the payload of {self.name} must be a JSON object with the arguments by name")
-        types, arguments = self.types, {}
-        for name, value in payload.items():
-            try:
-                arguments[name] = from_json(value, types.get(name if name in self._names else self._extra or "", Any))
-            except (TypeError, ValueError, ArithmeticError) as error:
-                raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
-        return arguments
-
-    def handler(self) -> Callable[[Job], Any]:
-        async def call_async(job: Job) -> Any:
-            return await self.function(**self.arguments(job))
-
-        def call(job: Job) -> Any:
-            return self.function(**self.arguments(job))
-
-        return call_async if inspect.iscoroutinefunction(self.function) else call
+def _returns_coroutine(function: F) -> F:
+    """Frameworks such as Starlette await only what looks like a coroutine function."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(function)
+    else:
+        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function
 
 
 class Enqueuer(Generic[P, R]):
@@ -112,36 +62,49 @@ class Enqueuer(Generic[P, R]):
         return Enqueuer(self._app, self._definition, merged)
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        """Stores the call on the server and returns when it is durable."""
-        one = self.prepare(*args, **kwargs)
-        response = self._app.client.call("POST", one._path(), one.body, None, one._headers())
-        return Handle(self._app, one.tenant, response["execution_id"], self._definition.result_type)
+        """Stores the call on the server and returns when it is durable.
 
-    async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncHandle[R]:
-        """`enqueue` for asyncio."""
-        one = self.prepare(*args, **kwargs)
-        response = await self._app.async_client.call("POST", one._path(), one.body, None, one._headers())
-        return AsyncHandle(self._app, one.tenant, response["execution_id"], self._definition.result_type)
+        Raises `TypeError` or `ValueError` if an argument would not arrive unchanged.
+        """
+        one, client = self.prepare(*args, **kwargs), self._app.client
+        one._write_key_limits(client)
+        response = client.call("POST", one._path(), one.body, None, one._headers())
+        return Handle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
+
+    @_returns_coroutine
+    def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, AsyncHandle[R]]:
+        """`enqueue` for asyncio. The arguments are copied now, and sent when the result is awaited."""
+        try:
+            return self._send_async(self.prepare(*args, **kwargs))
+        except Exception as error:
+            return self._send_async(error)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission:
         """Returns the call without sending it, for `App.enqueue_many`, `punctual.outbox.add` or a batch's follow-up."""
-        body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
+        options, body = self._options, self._body(args, kwargs)
+        if options.get("unique_by_args") and "unique" not in body:
+            key = self._definition.unique_key(body["payload"])
+            body["unique"] = {"key": key, "on_conflict": options.get("on_conflict", "return_existing")}
         hooks = self._app._before_enqueue
         # A hook may change nested fields, which must not be the task's defaults.
         body = to_json(body, -1) if hooks else body
-        submission = Submission(self._tenant(), cast(SubmitExecution, body), self._options.get("idempotency_key"))
-        submission.batch = self._options.get("batch")
+        submission = Submission(self._tenant(), cast(SubmitExecution, body), options.get("idempotency_key"))
+        submission.batch = options.get("batch")
+        if "unique" in body:
+            submission.requires_same_task = "on_conflict" not in options
+        if "key_limit" in options or "key_rate" in options:
+            submission._limits = _key_limits.declared(options)
         for hook in hooks:
             hook(submission)
         return submission
 
     def handle(self, execution_id: str) -> Handle[R]:
         """The handle of an execution that was enqueued earlier."""
-        return Handle(self._app, self._tenant(), execution_id, self._definition.result_type)
+        return Handle(self._app, self._tenant(), execution_id, *self._definition.result)
 
     def async_handle(self, execution_id: str) -> AsyncHandle[R]:
         """`handle` for asyncio."""
-        return AsyncHandle(self._app, self._tenant(), execution_id, self._definition.result_type)
+        return AsyncHandle(self._app, self._tenant(), execution_id, *self._definition.result)
 
     def parent_result(self) -> R:
         """In a periodic task that runs `after` this one: this task's result in the same run."""
@@ -156,7 +119,23 @@ class Enqueuer(Generic[P, R]):
             raise ResultUnavailable(
                 f"the results of the parents are too large together; get {name} with handle(id).result()"
             )
-        return cast(R, _restored(name, parent["result"], self._definition.result_type))
+        return cast(R, _restored(name, parent["result"], *self._definition.result))
+
+    def _body(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
+        # A 0.2.0 worker fails a job with type notes, which is then retried. It must not claim the job at all if it would
+        # pass the notes on as an argument, or if there is no retry.
+        if has_notes(body["payload"]) and (self._definition.extra or body.get("retry", {}).get("max_attempts") == 1):
+            body["requires"] = {**body.get("requires", {}), **READS_NOTES}
+        return body
+
+    async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:
+        if isinstance(one, Exception):
+            raise one
+        if one._limits and not _key_limits.is_written(self._app.client, one.tenant, one._limits):
+            await asyncio.to_thread(one._write_key_limits, self._app.client)
+        response = await self._app.async_client.call("POST", one._path(), one.body, None, one._headers())
+        return AsyncHandle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
 
     def _schedule_id(self) -> str:
         if len(ids := self._definition.schedules) != 1:
@@ -181,3 +160,10 @@ class AsyncTask(Enqueuer[P, R]):
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return cast(R, await self._definition.function(*args, **kwargs))
+
+
+class BulkTask(Enqueuer[P, R]):
+    """A function registered with `App.bulk_task`. `enqueue` takes one item, and a direct call takes a list of them."""
+
+    def __call__(self, items: list[Any], /) -> Any:
+        return self._definition.function(items)

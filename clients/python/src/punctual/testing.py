@@ -6,8 +6,9 @@
         queue.run_all()
 
 Arguments and results pass through JSON and the app's middleware, as in a worker. Delays, priorities, limits and retries are
-not simulated: jobs run once, in the order in which they were enqueued. A batch enqueues its follow-ups when it ends. Startup
-and shutdown hooks do not run.
+not simulated: jobs run once, in the order in which they were enqueued. A batch enqueues its follow-ups when it ends. A bulk
+task gets the waiting jobs of its kind together. Startup and shutdown hooks do not run. Submissions that the server would
+reject raise `Refused`.
 """
 
 from __future__ import annotations
@@ -26,8 +27,11 @@ from typing import Any, Callable, Optional, cast
 from urllib.parse import parse_qsl, unquote
 
 from . import _reports
+from ._bulk import Group, members_of
+from ._codec import NOTES, has_notes
 from ._fake_batches import FakeBatch
 from ._protocol import json_text
+from ._validation import check_idempotency_key, check_submission
 from ._values import to_json
 from .app import App
 from .async_client import AsyncClient
@@ -41,6 +45,7 @@ from .task import Enqueuer
 
 _ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel)?)?")
 _BATCH_ROUTE = re.compile(r"/v1/tenants/([^/]+)/batches(?:/([^/:]+)(?::(seal|cancel|retry))?)?")
+_KEY_ROUTE = re.compile(r"/v1/tenants/[^/]+/keys/[^/]+")
 _RUNS_MAX = 10_000
 
 
@@ -109,11 +114,13 @@ class FakeClient(Client):
         self.enqueued: list[Enqueued] = []
         self._app, self._inline = app, inline
         self._batches: dict[str, FakeBatch] = {}
+        self._keys: dict[str, Any] = {}
 
     def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
         """The payloads that were enqueued for a task or kind: for a task, its arguments by name."""
         kind = task if isinstance(task, str) else task.name
-        return [one.payload for one in self.enqueued if one.kind == kind]
+        payloads = [one.payload for one in self.enqueued if one.kind == kind]
+        return [{name: one[name] for name in one if name != NOTES} if has_notes(one) else one for one in payloads]
 
     def run_all(self) -> None:
         """Runs the waiting jobs, and those that they enqueue. A job's exception propagates."""
@@ -146,6 +153,9 @@ class FakeClient(Client):
     ) -> tuple[Iterable[Enqueued], Callable[[], Any]]:
         """The jobs that a request runs, and its response afterwards."""
         path, _, search = path.partition("?")
+        if _KEY_ROUTE.fullmatch(path) and method in ("GET", "PUT"):
+            self._keys.update({path: body} if method == "PUT" else {})
+            return (), lambda: self._keys.get(path, {})
         route = _BATCH_ROUTE.fullmatch(path)
         if route and (route[2] or method == "POST"):
             batch = self._batch(route[2]) if route[2] else self._create_batch(unquote(route[1]), body or {})
@@ -160,11 +170,13 @@ class FakeClient(Client):
 
     def _batch(self, batch_id: str) -> FakeBatch:
         if batch_id not in self._batches:
-            raise Refused(404, cast(Problem, {"code": "batch_not_found", "detail": f"no batch {batch_id} was created"}))
+            raise _refused(404, "batch_not_found", f"no batch {batch_id} was created")
         return self._batches[batch_id]
 
     def _create_batch(self, tenant: str, body: Any) -> FakeBatch:
         batch_id, plain = f"batch-{len(self._batches) + 1}", json.loads(json_text(body))
+        for name in plain.keys() & {"on_success", "on_failure", "on_end"}:
+            check_submission(plain[name])
         self._batches[batch_id] = FakeBatch(batch_id, plain, lambda follow_up: self._record(tenant, follow_up, {}))
         return self._batches[batch_id]
 
@@ -184,26 +196,20 @@ class FakeClient(Client):
             return one, self._inline and one.state == "ready"
         found = [one for one in self.enqueued if (one.tenant, one.execution_id) == (tenant, unquote(route[2]))]
         if not found:
-            raise Refused(404, cast(Problem, {"code": "execution_not_found", "detail": f"no execution {route[2]}"}))
+            raise _refused(404, "execution_not_found", f"no execution {route[2]}")
         if route[3] and found[0].state == "ready":
             found[0].state = "cancelled"
         return found[0], bool(query.get("wait_ms")) and found[0].state == "ready"
 
     def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None], batch: FakeBatch | None = None) -> Enqueued:
-        key, unique = headers.get("Idempotency-Key"), body.get("unique")
-        for one in self.enqueued if key or unique or body.get("execution_id") else ():
-            if one.tenant != tenant:
-                continue
-            if (key and one.idempotency_key == key) or one.execution_id == body.get("execution_id"):
-                return one
-            held = one.body.get("unique")
-            if unique and held and held["key"] == unique["key"] and one.state in ("ready", "leased"):
-                if unique.get("on_conflict") == "return_existing":
-                    return one
-                if unique.get("on_conflict") == "replace":
-                    one.state = "cancelled"
-                elif unique.get("on_conflict") != "buffer_one":
-                    raise Refused(409, cast(Problem, {"code": "unique_key_held", "detail": f"held by {one.execution_id}"}))
+        key = headers.get("Idempotency-Key")
+        check_submission(body)
+        check_idempotency_key(key)
+        for parent in body.get("after") or ():
+            if not any((one.tenant, one.execution_id) == (tenant, parent) for one in self.enqueued):
+                raise _refused(422, "dependency_not_found", f"there is no execution {parent} to run after")
+        if existing := self._existing(tenant, body, key, batch):
+            return existing
         execution_id = body.get("execution_id") or f"test-{len(self.enqueued) + 1}"
         one = Enqueued(tenant, body, key, headers.get("traceparent"), execution_id=execution_id)
         self.enqueued.append(one)
@@ -211,6 +217,31 @@ class FakeClient(Client):
             one.batch_id = batch.id
             batch.members.append(one)
         return one
+
+    def _existing(self, tenant: str, body: Any, key: str | None, batch: FakeBatch | None) -> Enqueued | None:
+        """The execution that is returned instead of a new one."""
+        unique = body.get("unique")
+        others = [one for one in self.enqueued if one.tenant == tenant] if key or unique or body.get("execution_id") else []
+        for one in others:
+            if key and one.idempotency_key == key and one.body != body:
+                raise _refused(422, "idempotency_conflict", f"the key was used for {one.execution_id} with other content")
+            if one.execution_id == body.get("execution_id") and one.body != body:
+                raise _refused(409, "id_conflict", f"{one.execution_id} already exists and has different content")
+            if (key and one.idempotency_key == key) or one.execution_id == body.get("execution_id"):
+                return one
+        for one in others if unique else ():
+            held, policy = one.body.get("unique"), unique.get("on_conflict")
+            if not held or held["key"] != unique["key"] or one.state not in ("ready", "leased"):
+                continue
+            if policy == "replace" and one.state == "ready":
+                one.state = "cancelled"
+            elif policy == "buffer_one" and one.state == "leased":
+                continue
+            elif policy in ("return_existing", "buffer_one") and (batch is None or one.batch_id == batch.id):
+                return one
+            else:
+                raise _refused(409, "unique_key_held", f"execution {one.execution_id} holds the unique key")
+        return None
 
     def _waiting(self, among: list[Enqueued] | None = None) -> Iterator[Enqueued]:
         among = self.enqueued if among is None else among
@@ -243,20 +274,30 @@ class FakeClient(Client):
     def _attempt(self, one: Enqueued) -> Iterator[tuple[App, Job]]:
         if self._app is None:
             raise RuntimeError("this fake client has no app whose tasks it could run; use capture(app)")
-        job = make_job(
-            one.payload, execution_id=one.execution_id, kind=one.kind, tenant=one.tenant, traceparent=one.traceparent,
-            queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {}, **self._links(one),
-        )  # fmt: skip
-        one.state = "leased"
+        limits, taken = self._app._handlers.bulk.get(one.kind or ""), [one]
+        if limits:
+            others = [other for other in self.enqueued if (other.kind, other.state) == (one.kind, "ready")]
+            taken += [other for other in others if other is not one][: limits.max_size - 1]
+        job = Group(list(map(self._lease, taken))) if limits else self._lease(one)
         try:
             yield self._app, job
         except Exception as error:
-            one.state, one.error = "dead_lettered", _reports.failure(job, error).get("error")
+            self._end(taken, job, _reports.failure(job, error))
             raise
-        else:
-            one.state, one.result, one.error = "succeeded", _reports.success(job, one.result).get("result"), None
-        finally:
-            one.log = logged(job)
+        self._end(taken, job, _reports.success(job, one.result))
+
+    def _lease(self, one: Enqueued) -> Job:
+        one.state = "leased"
+        return make_job(
+            one.payload, execution_id=one.execution_id, kind=one.kind, tenant=one.tenant, traceparent=one.traceparent,
+            queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {}, **self._links(one),
+        )  # fmt: skip
+
+    def _end(self, taken: list[Enqueued], job: Job, report: _reports.Report) -> None:
+        for one, member, outcome in zip(taken, members_of(job), report.get("members") or [report]):
+            one.state = "succeeded" if outcome["action"] == "complete" else "dead_lettered"
+            one.result, one.error, one.log = outcome.get("result"), outcome.get("error"), logged(member)
+        for one in taken:
             if one.batch_id:
                 self._batches[one.batch_id].submit_follow_ups()
 
@@ -309,6 +350,10 @@ def capture(app: App, *, inline: bool = False) -> Iterator[FakeClient]:
         for name in fakes:
             del vars(app)[name]
         vars(app).update(before)
+
+
+def _refused(status: int, code: str, detail: str) -> Refused:
+    return Refused(status, cast(Problem, {"code": code, "status": status, "detail": detail, "errors": []}))
 
 
 def _execution(one: Enqueued) -> dict[str, Any]:

@@ -9,21 +9,26 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
+import inspect
 import logging
+import math
 import os
 import secrets
-import signal
 import socket
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
 from time import monotonic
 from typing import Any, Callable, Optional, TypeVar, Union
 from urllib.parse import quote
 
-from . import _reports, logs
+from . import _bulk, _health, _reports, _signals, logs
 from ._leases import Finished, Leases
+from ._protocol import BAD_CONTENT, is_foreign
+from ._renewals import Renewals
 from ._reports import RESULT_MAX
-from ._runner import Finish, Function, Handlers, LocalRunner, Runner
+from ._runner import Finish, Function, Handlers, LocalRunner, Runner, Sharing
 from .calls import ClaimResult, Lease, ReportItem, ReportResult, ReportResults
 from .client import Backoff, Client, Refused, Unavailable, json_text
 from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn, Stopped
@@ -36,14 +41,19 @@ __all__ = [
 
 log = logging.getLogger("punctual")
 F = TypeVar("F", bound=Function)
+Bulk = TypeVar("Bulk", bound=Callable[[list[Job]], Any])
 Hook = TypeVar("Hook", bound=Callable[[], Any])
 
 # How long after the end of its lease a report is still retried. The server accepts a repeat of one that arrived.
 _REPORT_SECONDS_AFTER_LEASE = 60.0
 _CLAIM_KINDS_MAX = 256
-_BAD_CONTENT = (400, 413, 422)
-# Progress values of this many leases fit into one request.
-_RENEWALS_MAX = 400
+# Kubernetes can take this long to update a mounted token file.
+_REJECTED_TOKEN_SECONDS = 120.0
+# A proxy that rejects one report for this long, while other requests get through, objects to its content.
+_REJECTED_REPORT_SECONDS = 60.0
+_CONFIRMATION_MS = 10_000
+# A claim for a bulk handler waits at most this long, because no other job is claimed meanwhile.
+_BULK_POLL_SECONDS = 0.25
 
 
 class Worker:
@@ -55,6 +65,9 @@ class Worker:
     `stop_grace`: seconds between the request to stop and the end of the lease. A handler that ignores `stop_requested`
     keeps running, and the server rejects its result.
     `prefetch`: the most jobs to claim beyond the slots while jobs are short (default: 16 per slot, at most 256).
+    `reuse_threads`: with False, each job gets a new thread, and so empty `threading.local` objects.
+    `share_event_loop`: with False, each async job gets an event loop of its own in a thread, so it may block.
+    `health_listen`: the host:port for `GET /healthz` and `GET /readyz` (default: PUNCTUAL_HEALTH_LISTEN, else none).
     """
 
     def __init__(
@@ -68,6 +81,9 @@ class Worker:
         stop_grace: float = 5.0,
         worker_id: Optional[str] = None,
         prefetch: Optional[int] = None,
+        reuse_threads: bool = True,
+        share_event_loop: bool = True,
+        health_listen: Optional[str] = None,
     ) -> None:
         if slots < 1:
             raise ValueError(f"slots must be 1 or more, not {slots}")
@@ -83,14 +99,20 @@ class Worker:
         self._lease, self._grace = lease, stop_grace
         self._labels = dict(labels or {})
         self._handlers = Handlers()
-        self._runner: Runner = LocalRunner(self._handlers, self._crash)
-        self._leases = Leases(slots, prefetch, self._start_job)
+        self._health_listen = _health.address(health_listen)
+        self._sharing = Sharing(reuse_threads, share_event_loop)
+        self._runner: Runner = LocalRunner(self._handlers, self._crash, self._sharing)
+        self._leases = Leases(slots, prefetch, self._start_job, self._handlers.bulk)
         # Further loops, which run in threads of their own until `_over` is set.
         self._background: list[Callable[[], None]] = []
         self._over = threading.Event()
         self._reports_paused_until = 0.0
         self._failure: BaseException | None = None
         self._has_crashed = self._was_signalled = False
+        # Whether the latest claim or renewal reached Punctual.
+        self._is_connected = False
+        self._token_rejected_since: float | None = None
+        _signals.reserve()
 
     def job(self, kind: Optional[str] = None) -> Callable[[F], F]:
         """Registers the handler for jobs of this kind, or without a kind, for all jobs that have no other handler.
@@ -101,6 +123,25 @@ class Worker:
 
         def register(function: F) -> F:
             self._handlers.add(kind, function)
+            return function
+
+        return register
+
+    def bulk_job(self, kind: str, *, max_size: int = 100, max_wait: Union[float, timedelta] = 1.0) -> Callable[[Bulk], Bulk]:
+        """Registers a handler that takes a list of up to `max_size` jobs, after waiting up to `max_wait` seconds for them.
+
+        It returns None if all succeeded, or a list with a result or an exception for each job. One call takes one slot.
+        """
+        limits = _bulk.limits(max_size, max_wait)
+
+        def register(function: Bulk) -> Bulk:
+            async def call_async(group: Job) -> Any:
+                return await function(_bulk.current_jobs())
+
+            def call(group: Job) -> Any:
+                return function(_bulk.current_jobs())
+
+            self._handlers.add(kind, call_async if inspect.iscoroutinefunction(function) else call, limits)
             return function
 
         return register
@@ -124,46 +165,38 @@ class Worker:
         """Works until `drain` is called or SIGTERM or SIGINT arrives, then finishes the running jobs and signs off.
 
         A second signal also stops the jobs. Raises `Refused` if the server rejects the claims.
+
+        In another thread than the main one, it treats signals as `run_async` does, provided that the main thread created
+        the worker.
         """
-        if not self._handlers.functions:
-            raise ValueError("the worker has no handler; register one with @worker.job() before calling run()")
-        self._runner.open()
-        before = {}
-        try:
-            if threading.current_thread() is threading.main_thread():
-                before = {number: signal.signal(number, self._on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
-            log.info("worker %s started; its queues are %s", self.worker_id, ", ".join(self._queues))
-            self._serve()
-        finally:
-            self._over.set()
-            self.drain()
-            for number, handler in before.items():
-                signal.signal(number, handler)
-            self._runner.close()
-        if self._failure:
-            raise self._failure
-        log.info("worker %s stopped", self.worker_id)
+        if _signals.is_main_thread():
+            return self._run(_signals.listening(self._on_signal, is_main_loop=True))
+        with self._inside_program(None):
+            self._run(contextlib.nullcontext())
 
     async def run_async(self) -> None:
         """`run` inside an asyncio application: async handlers use the running loop.
 
-        Cancelling it drains the worker, and cancelling it again stops the jobs.
+        Cancelling it drains the worker, and cancelling it again stops the jobs. SIGTERM does the same, unless the program
+        has its own handler. If the rest of the program still runs 5 seconds after that drain, the signal ends it.
         """
+        loop = asyncio.get_running_loop()
         if isinstance(self._runner, LocalRunner):
-            self._runner = LocalRunner(self._handlers, self._crash, asyncio.get_running_loop())
-        thread = concurrent.futures.ThreadPoolExecutor(1, "punctual-worker")
-        ended = asyncio.wrap_future(thread.submit(self.run))
-        thread.shutdown(wait=False)
-        try:
-            await asyncio.shield(ended)
-        except asyncio.CancelledError:
-            self.drain()
+            self._runner = LocalRunner(self._handlers, self._crash, self._sharing, loop)
+        with self._inside_program(loop if _signals.is_main_thread() else None):
+            thread = concurrent.futures.ThreadPoolExecutor(1, "punctual-worker")
+            ended = asyncio.wrap_future(thread.submit(self._run, contextlib.nullcontext()))
+            thread.shutdown(wait=False)
             try:
                 await asyncio.shield(ended)
             except asyncio.CancelledError:
-                self.stop()
-                await ended
-            raise
+                self.drain()
+                try:
+                    await asyncio.shield(ended)
+                except asyncio.CancelledError:
+                    self.stop()
+                    await ended
+                raise
 
     def drain(self) -> None:
         """Stops claiming. `run` returns when the running jobs are done."""
@@ -181,6 +214,40 @@ class Worker:
             self.drain()
             for job in self._leases.jobs.values():
                 job._stop(_WORKER_STOPPED)
+
+    @contextlib.contextmanager
+    def _inside_program(self, main_loop: asyncio.AbstractEventLoop | None) -> Iterator[None]:
+        """Handles SIGTERM for a worker that is only a part of a program."""
+        try:
+            with _signals.listening(self._on_signal, is_main_loop=False):
+                if _signals.is_fatal():
+                    log.warning("SIGTERM will kill this worker's jobs; create the worker in the main thread to drain them")
+                yield
+        finally:
+            if _signals.take_termination():
+                if main_loop:
+                    main_loop.call_later(_signals.EXIT_SECONDS, _signals.terminate)
+                else:
+                    timer = threading.Timer(_signals.EXIT_SECONDS, _signals.terminate)
+                    timer.daemon = True
+                    timer.start()
+
+    def _run(self, signals: contextlib.AbstractContextManager[None]) -> None:
+        if not self._handlers.functions:
+            raise ValueError("the worker has no handler; register one with @worker.job() before calling run()")
+        with _health.serving(self._health_listen, self._health_problem):
+            self._runner.open()
+            try:
+                with signals:
+                    log.info("worker %s started; its queues are %s", self.worker_id, ", ".join(self._queues))
+                    self._serve()
+            finally:
+                self._over.set()
+                self.drain()
+                self._runner.close()
+        if self._failure:
+            raise self._failure
+        log.info("worker %s stopped", self.worker_id)
 
     def _serve(self) -> None:
         leases = self._leases
@@ -203,6 +270,23 @@ class Worker:
     def _send_logs(self) -> None:
         logs._stream(self.client, self.worker_id, self._leases, self._over)
 
+    def _renew(self) -> None:
+        Renewals(self.client, self.worker_id, self._leases, self._on_contact).run(self._over)
+
+    def _on_contact(self, has_reached: bool) -> None:
+        self._is_connected = has_reached
+        if has_reached:
+            self._token_rejected_since = None
+
+    def _health_problem(self, path: str) -> str | None:
+        if self._has_crashed:
+            return "the worker has crashed"
+        if path == "/healthz":
+            return None
+        if self._leases.is_draining:
+            return "the worker is draining"
+        return None if self._is_connected else "the worker's latest request did not reach Punctual"
+
     def _wait_until(self, condition: Callable[[], bool]) -> None:
         # Python runs signal handlers in the main thread, but a signal that reaches another thread does not wake it.
         with self._leases.lock:
@@ -212,7 +296,7 @@ class Worker:
     def _start_job(self, job: Job, running: int, finish: Finish) -> None:
         self._runner.start(job, running, finish)
 
-    def _on_signal(self, *_: Any) -> None:
+    def _on_signal(self) -> None:
         # In a thread, because the interrupted one may hold the lock.
         is_second, self._was_signalled = self._was_signalled or self._leases.is_draining, True
         self._start(self.stop if is_second else self.drain)
@@ -250,64 +334,103 @@ class Worker:
                 log.debug("%s %s: %s", method, path, error)
 
     def _claim(self) -> None:
-        leases, backoff, request_id = self._leases, Backoff(), secrets.token_hex(16)
-        kinds, queues = list(self._handlers.functions), self._queues
-        fixed = {
-            "worker_id": self.worker_id, "lease_ms": int(self._lease * 1000),
-            "kinds": None if None in kinds or len(kinds) > _CLAIM_KINDS_MAX else kinds, "labels": self._labels,
+        leases, backoff = self._leases, Backoff()
+        kinds = list(self._handlers.functions)
+        request: dict[str, Any] = {
+            "worker_id": self.worker_id, "request_id": secrets.token_hex(16), "queues": self._queues,
+            "lease_ms": int(self._lease * 1000), "labels": self._labels,
+            "kinds": None if None in kinds or len(kinds) > _CLAIM_KINDS_MAX else kinds,
         }  # fmt: skip
         while True:
             with leases.lock:
                 leases.is_claim_parked = False
-                leases.can_claim.wait_for(lambda: leases.is_draining or leases.wanted())
+                leases.can_claim.wait_for(lambda: leases.is_draining or leases.wanted() or leases.collection_to_fill())
                 if leases.is_draining:
                     return
                 carried = leases.take_reports() if self._reports_paused_until <= monotonic() else []
-                # A claim with reports does not wait for work, so their acknowledgement is never delayed.
-                wait_ms = 0 if carried else int(min(20.0, self._lease / 3) * 1000)
-                claim = {**fixed, "request_id": request_id, "queues": queues, "max": leases.wanted(), "wait_ms": wait_ms}
-                leases.is_claim_parked = not carried
+                collection = leases.collection_to_fill()
+                claim = self._next_claim(request, collection, bool(carried))
+                leases.is_claim_parked = claim["wait_ms"] > 0
                 leases.advance()
             try:
-                pause = self._claim_once(claim, carried)
-                backoff.failures, request_id = 0, secrets.token_hex(16)
+                pause = self._claim_once(claim, carried, collection)
+                backoff.failures = 0
+                request.pop("start_confirmation_ms", None)
+                request["request_id"] = secrets.token_hex(16)
                 if self._rotates_queues:
-                    queues = queues[1:] + queues[:1]
-            except Refused as error:
-                if not carried:
-                    log.error("the worker stops because the server rejected its request for jobs: %s", error)
-                    return self._give_up(error)
-                # One of the reports may be the cause.
-                pause = 0.0
-                self._send_reports(carried, backoff)
-            except Unavailable as error:
+                    request["queues"] = request["queues"][1:] + request["queues"][:1]
+            except (Refused, Unavailable) as error:
                 # The request id stays: if the claim arrived, the server returns the same leases.
-                pause = backoff.next(error.retry_after)
-                log.warning("cannot claim jobs; trying again in %.1f s: %s", pause, error)
-                self._retry_reports(carried, pause)
-            if pause:
-                with leases.lock:
-                    leases.is_claim_parked = True
+                pause = self._after_failed_claim(error, carried, backoff)
+            with leases.lock:
+                if collection:
+                    collection.is_claiming, collection.claimed_at = False, monotonic()
+                leases.is_claim_parked = pause > 0
+                if collection or pause:
                     leases.advance()
                     leases.can_claim.wait_for(lambda: leases.is_draining, pause)
 
-    def _claim_once(self, claim: dict[str, Any], carried: list[Finished]) -> float:
+    def _next_claim(self, request: dict[str, Any], collection: _bulk.Collection | None, has_reports: bool) -> dict[str, Any]:
+        # Without a wait, reports are acknowledged at once, and the health check learns at once that the server is back.
+        waits = not has_reports and (self._is_connected or self._health_listen is None)
+        if collection:
+            collection.is_claiming = True
+            left = max(collection.start_at - monotonic(), 0) if waits and collection.claimed_at > -math.inf else 0
+            wait_ms = math.ceil(min(left, _BULK_POLL_SECONDS) * 1000)
+            return {**request, "kinds": [collection.kind], "max": collection.room, "wait_ms": wait_ms}
+        wanted = self._leases.wanted()
+        if wanted > self._leases.free_slots():
+            # If this worker crashes before it can release a prefetched last attempt, the attempt does not count.
+            request["start_confirmation_ms"] = min(_CONFIRMATION_MS, request["lease_ms"] // 2)
+        return {**request, "max": wanted, "wait_ms": int(min(20.0, self._lease / 3) * 1000) if waits else 0}
+
+    def _claim_once(self, claim: dict[str, Any], carried: list[Finished], collection: _bulk.Collection | None) -> float:
         """Returns the seconds to wait before the next claim."""
         if carried:
             claim["reports"] = [{**report, **job._reference()} for job, report in carried]
             claim.update(logs._items_of(job for job, _ in carried))
         sent = monotonic()
         response: ClaimResult = self.client.call("POST", "/v1/leases:claim", claim, once_within=5.0)
-        granted = [Job(lease, sent, response["server_time"], self._grace) for lease in response["leases"]]
+        self._on_contact(True)
+        # No job starts unconfirmed: one that crashes workers would never spend an attempt.
+        must_confirm = "start_confirmation_ms" in claim
+        granted = [Job(lease, sent, response["server_time"], self._grace, must_confirm) for lease in response["leases"]]
         if not response.get("accepts_logs"):
             for job in granted:
                 job._accepts_output = False
         with self._leases.lock:
             self._leases.is_claim_parked = False
+            if not collection:
+                self._leases.has_backlog = len(granted) >= claim["max"]
             self._acknowledge(carried, response.get("reports") or [], response["drain"])
             self._leases.add(granted, monotonic())
         # After a claim that did not wait, the next one is a long poll and needs no pause.
-        return 0.0 if carried else response["poll_after_ms"] / 1000
+        return response["poll_after_ms"] / 1000 if claim["wait_ms"] else 0.0
+
+    def _after_failed_claim(self, error: Refused | Unavailable, carried: list[Finished], backoff: Backoff) -> float:
+        """Returns the seconds to wait before the next claim."""
+        if isinstance(error, Refused) and carried:
+            # One of the reports may be the cause.
+            self._send_reports(carried, backoff)
+            return 0.0
+        self._on_contact(False)
+        if isinstance(error, Refused) and not self._may_pass(error):
+            log.error("the worker stops because the server rejected its request for jobs: %s", error)
+            self._give_up(error)
+            return 0.0
+        pause = backoff.next(getattr(error, "retry_after", None))
+        log.warning("cannot claim jobs; trying again in %.1f s: %s", pause, error)
+        self._retry_reports(carried, pause)
+        return pause
+
+    def _may_pass(self, error: Refused) -> bool:
+        """Whether a rejection may be temporary. Before Punctual's first response, a wrong setting is more likely."""
+        if not self.client._nodes.has_responded:
+            return False
+        if error.status != 401 or is_foreign(error):
+            return is_foreign(error) or error.status >= 500
+        self._token_rejected_since = self._token_rejected_since or monotonic()
+        return monotonic() < self._token_rejected_since + _REJECTED_TOKEN_SECONDS
 
     def _report(self) -> None:
         leases, backoff = self._leases, Backoff()
@@ -349,21 +472,30 @@ class Worker:
 
     def _isolate_rejected(self, taken: list[Finished], error: Refused, backoff: Backoff) -> None:
         """The server rejects a whole request for one bad report. Halving finds that report and delivers the others."""
-        if error.code == "not_punctual" and not 400 <= error.status < 500:
-            # A proxy's redirect or login page says nothing about the reports.
-            log.warning("cannot report finished jobs; trying again: %s", error)
-            return self._retry_reports(taken, backoff.next())
+        is_proxy = is_foreign(error)
+        # Redirects, login pages, rejected tokens and outages say nothing about the reports.
+        if error.status == 401 or (
+            is_proxy and error.status != 413 and not (error.status // 100 == 4 and self._is_connected)
+        ):
+            for job, _ in taken:
+                job._rejected_since = None
+            return self._retry_rejected(taken, error, backoff)
         if len(taken) > 1:
             self._send_reports(taken[: len(taken) // 2], backoff)
             self._send_reports(taken[len(taken) // 2 :], backoff)
             return
         job, report = taken[0]
-        if error.status in _BAD_CONTENT and job._output:
+        if is_proxy and not (error.status == 413 and job._output):
+            job._rejected_since = job._rejected_since or monotonic()
+            if monotonic() < job._rejected_since + _REJECTED_REPORT_SECONDS:
+                return self._retry_rejected(taken, error, backoff)
+        is_about_content = is_proxy or error.status in BAD_CONTENT
+        if is_about_content and job._output:
             job._output.forget()
             return self._send_reports(taken, backoff)
         log.error("the server rejected the outcome of job %s: %s", job.execution_id, error)
         reduced = _reports.without_user_data(report)
-        if error.status in _BAD_CONTENT and reduced != report:
+        if is_about_content and reduced != report:
             self._send_reports([(job, reduced)], backoff)
         elif error.status >= 500:
             self._retry_reports(taken, backoff.next())
@@ -371,6 +503,11 @@ class Worker:
             with self._leases.lock:
                 self._leases.forget(job)
                 self._leases.advance()
+
+    def _retry_rejected(self, taken: list[Finished], error: Refused, backoff: Backoff) -> None:
+        log.warning("cannot report finished jobs; trying again: %s", error)
+        # Renewals may be rejected too, so there must be several tries within the lease.
+        self._retry_reports(taken, min(backoff.next(), self._lease / 6))
 
     def _retry_reports(self, taken: list[Finished], pause: float) -> None:
         now, kept = monotonic(), []
@@ -397,55 +534,3 @@ class Worker:
         if drain and not self._leases.is_draining:
             log.info("an operator drained this worker; it stops when its running jobs have finished")
             self.drain()
-
-    def _renew(self) -> None:
-        """Renews each lease after a third of its length, and tells jobs to stop when their time is over."""
-        leases, backoff = self._leases, Backoff()
-        while True:
-            with leases.lock:
-                if self._over.is_set():
-                    return
-                now = monotonic()
-                leases.timer_at = leases.check_timers(now)
-                if leases.timer_at > now:
-                    leases.timers_changed.wait(min(leases.timer_at - now, 3_600))
-                    continue
-                # Leases that are due soon travel along.
-                due = [j for j in leases.jobs.values() if j._wants_renewal(now) and j._renew_at <= now + j._length / 10]
-            if due:
-                self._renew_now(due[:_RENEWALS_MAX], backoff)
-
-    def _renew_now(self, due: list[Job], backoff: Backoff) -> None:
-        progress = [job._progress for job in due]
-        items = [{**job._reference(), "progress": value} for job, value in zip(due, progress)]
-        sent = monotonic()
-        # A sixth of the lease leaves time for several tries.
-        within = max(min(job._length for job in due) / 6, 0.15)
-        try:
-            body = {"worker_id": self.worker_id, "leases": items}
-            response: ReportResults = self.client.call("POST", "/v1/leases:renew", body, once_within=within)
-        except (Refused, Unavailable) as error:
-            log.warning("cannot renew the leases of %d jobs; trying again: %s", len(due), error)
-            pause = backoff.next(getattr(error, "retry_after", None))
-            for job in due:
-                job._renew_at = monotonic() + min(pause, job._length / 6)
-            if isinstance(error, Refused) and error.status in _BAD_CONTENT and any(one is not None for one in progress):
-                # One progress value may be the cause. Halving finds it, and only that value is dropped.
-                if len(due) == 1:
-                    due[0]._progress = None
-                for half in filter(None, (due[: len(due) // 2], due[len(due) // 2 :])):
-                    self._renew_now(half, backoff)
-            return
-        backoff.failures = 0
-        with self._leases.lock:
-            for job, value, result in zip(due, progress, response["results"]):
-                if result["status"] == "ok":
-                    job._renewed(sent, response["server_time"])
-                    self._leases.confirm(job, monotonic())
-                    if job._progress is value:
-                        job._progress = None
-                    if result.get("cancel_requested"):
-                        job._stop("a cancel was requested")
-                elif not job._is_reporting:
-                    job._is_lost = True
-                    job._stop(f"the lease was lost ({result.get('reason')})")

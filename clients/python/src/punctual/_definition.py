@@ -1,0 +1,203 @@
+"""A task's name and function, and the conversion between its values and a job's payload and result."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import inspect
+import json
+import re
+import typing
+from collections.abc import Mapping
+from typing import Any, Callable
+
+from . import _values
+from ._bulk import BulkLimits, Group
+from ._codec import BY_ANNOTATION, NOTES, AnnotationMismatch, decode, decode_whole, encode, encode_whole
+from ._type_notes import Scope
+from ._values import hints, signature, to_json, unaliased
+from .job import Job
+
+#: The worker label of the versions that read type notes.
+READS_NOTES = {"punctual.python-types": "1"}
+
+
+class Definition:
+    """The payload is an object with the arguments by name."""
+
+    bulk: BulkLimits | None = None
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}", name):
+            raise ValueError(
+                f"{name!r} is not a valid task name: pass name= with up to 128 letters, digits and ._:/-, "
+                "starting with a letter or digit"
+            )
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"task {name} is a generator, so calling it would not run its body")
+        self.name, self.function = name, function
+        #: The ids of the schedules that `App.periodic` declared for the task.
+        self.schedules: list[str] = []
+        self.signature = signature(function)
+        parameters = self.signature.parameters.values()
+        if any(one.kind in (one.POSITIONAL_ONLY, one.VAR_POSITIONAL) for one in parameters):
+            raise TypeError(f"task {name} has *args or positional-only parameters, but arguments are stored by name")
+        #: The name of the `**` parameter.
+        self.extra = next((one.name for one in parameters if one.kind is one.VAR_KEYWORD), None)
+        self._names = {one.name for one in parameters} - {self.extra}
+        self._required = {one.name for one in parameters if one.default is one.empty} - {self.extra}
+
+    @functools.cached_property
+    def types(self) -> dict[str, Any]:
+        # Resolved on first use, when the names that the annotations refer to exist.
+        return hints(inspect.unwrap(self.function))
+
+    @functools.cached_property
+    def scope(self) -> Scope:
+        return Scope(self.types.values(), getattr(inspect.unwrap(self.function), "__globals__", {}))
+
+    @functools.cached_property
+    def result(self) -> tuple[Any, Scope]:
+        """What reading a result takes."""
+        return self._result_type(), self.scope
+
+    def forget_types(self) -> None:
+        """For use while the task's module is being imported, when later names do not exist yet."""
+        if vars(self).pop("types", None) is not None:
+            vars(self).pop("scope", None)
+            vars(self).pop("result", None)
+            _values._hints.clear()
+
+    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+        if args or not self._required <= kwargs.keys() <= self._names:
+            kwargs = self._bound(args, kwargs)
+        payload, notes = {}, {}
+        for name, value in kwargs.items():
+            try:
+                payload[name], note = encode(value, self._type_of(name), self.scope, 1)
+            except (TypeError, ValueError) as error:
+                raise self._cannot_enqueue(name, error) from None
+            if note is not BY_ANNOTATION:
+                notes[name] = note
+        return {**payload, NOTES: notes} if notes else payload
+
+    def unique_key(self, payload: Any) -> str:
+        text = json.dumps(self._canonical(payload), sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+        return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()}"
+
+    def arguments(self, job: Job) -> dict[str, Any]:
+        payload = {} if job.payload is None else job.payload
+        if not isinstance(payload, dict):
+            raise TypeError(f"the payload of {self.name} must be a JSON object with the arguments by name")
+        notes, arguments = payload.get(NOTES) or {}, {}
+        for name, value in payload.items():
+            try:
+                if name != NOTES:
+                    arguments[name] = decode(value, self._type_of(name), notes.get(name, BY_ANNOTATION), self.scope)
+            except (TypeError, ValueError, ArithmeticError) as error:
+                raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
+        return arguments
+
+    def handler(self) -> Callable[[Job], Any]:
+        async def call_async(job: Job) -> Any:
+            work = self._call(job)
+            return None if work is None else await work
+
+        return call_async if inspect.iscoroutinefunction(self.function) else self._call
+
+    def encode_result(self, value: Any) -> Any:
+        try:
+            return encode_whole(value, *self.result)
+        except AnnotationMismatch:
+            # It is plain JSON, and so of use to readers of the HTTP API. `Handle.result` raises.
+            return to_json(value)
+
+    def _call(self, job: Job) -> Any:
+        job._encode_result = self.encode_result
+        return self.function(**self.arguments(job))
+
+    def _result_type(self) -> Any:
+        return self.types.get("return", Any)
+
+    def _type_of(self, name: str) -> Any:
+        return self.types.get(name if name in self._names else self.extra or "", Any)
+
+    def _bound(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        try:
+            named = self.signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise TypeError(f"cannot enqueue {self.name}: {error}") from None
+        extra = named.pop(self.extra, {}) if self.extra else {}
+        if NOTES in extra:
+            raise ValueError(f"cannot enqueue {self.name}: the argument name {NOTES!r} is reserved; choose another one")
+        return {**named, **extra}
+
+    def _cannot_enqueue(self, argument: str, error: Exception) -> Exception:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        return kind(f"cannot enqueue {self.name}: {error} (argument {argument!r})")
+
+    def _canonical(self, payload: Any) -> Any:
+        """Passing an argument's default is the same call as leaving it out."""
+        canonical = dict(payload)
+        notes = dict(canonical.pop(NOTES, {}))
+        for name in (self._names - self._required) & payload.keys():
+            with contextlib.suppress(TypeError, ValueError):
+                plain, note = encode(self.signature.parameters[name].default, self._type_of(name), self.scope, 1)
+                if json.dumps(plain) == json.dumps(payload[name]) and note == notes.get(name, BY_ANNOTATION):
+                    del canonical[name]
+                    notes.pop(name, None)
+        return {**canonical, NOTES: notes} if notes else canonical
+
+
+class BulkDefinition(Definition):
+    """The function takes a list of items, and each job's payload is one item."""
+
+    def __init__(self, name: str, function: Callable[..., Any], limits: BulkLimits) -> None:
+        super().__init__(name, function)
+        if len(self.signature.parameters) != 1 or self.extra:
+            raise TypeError(f"bulk task {name} must have exactly one parameter, for the list of items")
+        self.bulk = limits
+        [self._parameter] = self._names
+
+    @property
+    def _item_type(self) -> Any:
+        return _item_type(self._type_of(self._parameter))
+
+    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+        if len(args) != 1 or kwargs:
+            raise TypeError(f"cannot enqueue {self.name}: a bulk task takes one item as its only, positional argument")
+        try:
+            return encode_whole(args[0], self._item_type, self.scope)
+        except (TypeError, ValueError) as error:
+            raise self._cannot_enqueue(self._parameter, error) from None
+
+    def _call(self, job: Job) -> Any:
+        assert isinstance(job, Group)
+        items, item_type = [], self._item_type
+        for member in job.members:
+            member._encode_result = self.encode_result
+            try:
+                items.append(decode_whole(member.payload, item_type, self.scope))
+            except Exception as error:
+                job.rejected[member] = TypeError(f"an item of {self.name} does not match its annotation: {error}")
+        return self.function(**{self._parameter: items}) if items else None
+
+    def _result_type(self) -> Any:
+        return _without(_item_type(_without(super()._result_type(), type(None))), BaseException)
+
+    def _canonical(self, payload: Any) -> Any:
+        return payload
+
+
+def _item_type(hint: Any) -> Any:
+    return next(iter(typing.get_args(unaliased(hint))), Any)
+
+
+def _without(hint: Any, unwanted: type) -> Any:
+    """Removes a class and its subclasses from a union."""
+    members = typing.get_args(hint) if typing.get_origin(hint) in _values._UNIONS else (hint,)
+    kept = tuple(
+        one for one in members if typing.get_origin(one) or not (isinstance(one, type) and issubclass(one, unwanted))
+    )
+    return typing.Union[kept] if kept else Any

@@ -1,0 +1,467 @@
+"""A task gets the value that was sent, or `enqueue` raises. The same holds for results, and across versions."""
+
+import asyncio
+import collections
+import dataclasses
+import enum
+import importlib.util
+import io
+import ipaddress
+import itertools
+import json
+import subprocess
+import sys
+import threading
+import types
+import zipfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from fractions import Fraction
+from pathlib import Path, PurePosixPath
+from typing import Any, Generic, Literal, NamedTuple, Optional, TypedDict, TypeVar, Union
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
+
+import pydantic
+import pytest
+from conftest import HERE, PATIENCE, serving
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+import punctual
+from punctual import _values, testing
+
+T = TypeVar("T")
+DAY = date(2030, 1, 2)
+RELEASE_0_2_0 = "deb716f9"
+
+
+class Level(enum.Enum):
+    LOW = 0
+    HIGH = 1
+
+
+class Colour(str, enum.Enum):
+    RED = "red"
+    ONE = "1"
+
+
+class Access(enum.Flag):
+    READ = 1
+    WRITE = 2
+
+
+@dataclass
+class Created:
+    id: int
+
+
+@dataclass
+class Deleted:
+    id: int
+
+
+@dataclass
+class Purged(Deleted):
+    reason: str = ""
+
+
+@dataclass
+class Charge:
+    kind: Literal["charge"]
+
+
+@dataclass
+class Refund:
+    kind: Literal["refund"]
+
+
+@dataclass
+class Box(Generic[T]):
+    content: T
+
+
+@dataclass
+class Doubling:
+    amount: int
+    token: UUID = field(init=False, default_factory=uuid4)
+    lock: Any = field(init=False, default_factory=threading.Lock, repr=False)
+
+    def __post_init__(self):
+        self.amount *= 2
+
+
+class Patch(pydantic.BaseModel):
+    name: Optional[str] = None
+    email: Optional[str] = None
+    id: UUID = pydantic.Field(default_factory=uuid4)
+    host: ipaddress.IPv4Address = ipaddress.IPv4Address(1)
+
+
+class Account(pydantic.BaseModel, extra="allow"):
+    user_id: int = pydantic.Field(0, serialization_alias="userId")
+
+    @pydantic.field_validator("user_id")
+    @classmethod
+    def shifted(cls, value):
+        return value + 1
+
+
+class Page(pydantic.BaseModel, Generic[T]):
+    items: list[T]
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class Hidden(pydantic.BaseModel):
+    code: str = pydantic.Field("", exclude=True)
+    _note: str = ""
+
+
+class Slug(str):
+    pass
+
+
+class Money:
+    def __init__(self, cents):
+        self.cents = cents
+
+    def __repr__(self):
+        return f"Money({self.cents!r})"
+
+
+def described(value):
+    """Everything that a task can observe. It does not use the library's own comparison."""
+    name = type(value).__name__.partition("[")[0]
+    if isinstance(value, pydantic.BaseModel):
+        return name, described(dict(value)), sorted(value.model_fields_set)
+    if dataclasses.is_dataclass(value):
+        return name, [described(getattr(value, one.name)) for one in dataclasses.fields(value) if one.repr]
+    if isinstance(value, Mapping):
+        return name, getattr(value, "default_factory", None), [described(item) for item in value.items()]
+    if isinstance(value, (set, frozenset)):
+        return name, sorted(repr(described(one)) for one in value)
+    if isinstance(value, (list, tuple, collections.deque)):
+        return name, [described(one) for one in value]
+    if isinstance(value, (datetime, time)):
+        return name, value.isoformat(), value.fold, getattr(value.tzinfo, "key", None)
+    return name, repr(value)
+
+
+def echo_task(hint, library=punctual, **options):
+    app, received = library.App(), []
+
+    def echo(given):
+        received.append(given)
+        return given
+
+    echo.__annotations__ = {} if hint is None else {"given": hint, "return": hint}
+    return app, app.task(**options)(echo), received
+
+
+def assert_arrives(hint, value):
+    app, task, received = echo_task(hint)
+    with testing.capture(app):
+        result = task.enqueue(value).result()
+    assert described(received[0]) == described(result) == described(value)
+
+
+@pytest.fixture(scope="session")
+def released(tmp_path_factory):
+    """The library of version 0.2.0, under another name."""
+    archive = subprocess.run(
+        ["git", "archive", "--format=zip", f"{RELEASE_0_2_0}:clients/python/src"], cwd=HERE.parents[2], capture_output=True
+    )
+    if archive.returncode:
+        pytest.skip("the checkout has no history")
+    root = tmp_path_factory.mktemp("released")
+    with zipfile.ZipFile(io.BytesIO(archive.stdout)) as files:
+        files.extractall(root)
+    spec = importlib.util.spec_from_file_location("punctual_released", root / "punctual/__init__.py")
+    sys.modules[spec.name] = module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def run(task, body):
+    task._definition.handler()(testing.make_job(json.loads(json.dumps(body["payload"]))))
+
+
+def assert_works_across_versions(released, hint, value):
+    _, new, new_received = echo_task(hint)
+    _, old, old_received = echo_task(hint, released)
+    body = new.prepare(value).body
+    try:
+        run(old, body)
+    except Exception as error:
+        assert not isinstance(error, released.NotRetryable)
+    assert described(old_received) in (described([]), described([value]))
+    # What 0.2.0 delivered correctly, it still writes in the same way, and a new worker reads.
+    old_received.clear()
+    try:
+        old_body = old.prepare(value).body
+        run(old, old_body)
+    except Exception:
+        return
+    run(new, old_body)
+    if described(old_received) == described([value]):
+        assert described(new_received) == described([value])
+
+
+ZONES = st.sampled_from([None, timezone.utc, timezone(timedelta(hours=-3)), ZoneInfo("Europe/Berlin")])
+# Pairs of an annotation and a strategy for its values.
+HASHABLE = [
+    (int, st.integers() | st.sampled_from([2**53 + 1, -(10**400)])),
+    (str, st.text(max_size=3) | st.sampled_from(["1", "2030-01-02", "red", "$punctual", "result_left_out"])),
+    (float, st.floats()),
+    (bool, st.booleans()),
+    (bytes, st.binary(max_size=3)),
+    (Decimal, st.decimals(allow_nan=False) | st.just(Decimal("NaN"))),
+    (date, st.dates()),
+    (datetime, st.datetimes(datetime(1900, 1, 1), datetime(2100, 1, 1), timezones=ZONES)),
+    (time, st.times(timezones=ZONES)),
+    (timedelta, st.timedeltas()),
+    (UUID, st.uuids()),
+    (Level, st.sampled_from(Level)),
+    (Colour, st.sampled_from(Colour)),
+    (Access, st.sampled_from([Access(0), Access.READ, Access.READ | Access.WRITE])),
+    (Literal["a", 1, Level.HIGH], st.sampled_from(["a", 1, Level.HIGH])),
+]
+CLASS_NUMBERS = itertools.count()
+
+
+def record(kind, first, second):
+    """A new class with the fields `a` and `b`."""
+    name, fields = f"Record{next(CLASS_NUMBERS)}", [("a", first[0]), ("b", second[0])]
+    values = st.fixed_dictionaries({"a": first[1], "b": second[1]})
+    if kind == "model":
+        a = pydantic.Field(serialization_alias="A") if len(name) % 2 else pydantic.Field(None)
+        made = pydantic.create_model(name, a=(first[0], a), b=(second[0], None))
+        values = st.fixed_dictionaries({"a": first[1]}, optional={"b": second[1]})
+        return made, values.map(lambda given: made.model_construct(**given))
+    if kind == "typeddict":
+        return TypedDict(name, dict(fields)), values
+    made = NamedTuple(name, fields) if kind == "namedtuple" else dataclasses.make_dataclass(name, fields)
+    return made, values.map(lambda given: made(**given))
+
+
+def composed(inner):
+    keys = st.sampled_from(HASHABLE)
+    unambiguous = [one for one in HASHABLE if one[0] not in (float, Decimal, datetime, time)][:-1]
+    return st.one_of(
+        inner.map(lambda one: (list[one[0]], st.lists(one[1], max_size=3))),
+        inner.map(lambda one: (Sequence[one[0]], st.lists(one[1], max_size=2).map(tuple))),
+        inner.map(lambda one: (Optional[one[0]], st.none() | one[1])),
+        inner.map(lambda one: (Box[one[0]], one[1].map(Box))),
+        keys.map(lambda one: (frozenset[one[0]], st.frozensets(one[1], max_size=3))),
+        st.builds(lambda a, b: (Union[a[0], b[0]], a[1] | b[1]), inner, inner),
+        st.builds(lambda a, b: (tuple[a[0], b[0]], st.tuples(a[1], b[1])), inner, inner),
+        st.builds(
+            lambda k, v: (dict[k[0], v[0]], st.dictionaries(k[1], v[1], max_size=3)), st.sampled_from(unambiguous), inner
+        ),
+        st.builds(record, st.sampled_from(["dataclass", "model", "namedtuple", "typeddict"]), inner, inner),
+    )
+
+
+LEAVES = st.sampled_from([*HASHABLE, *((Any, values) for _, values in HASHABLE)])
+TYPED_VALUES = st.recursive(LEAVES, composed, max_leaves=5).flatmap(lambda one: st.tuples(st.just(one[0]), one[1]))
+generated = settings(
+    max_examples=100, derandomize=True, database=None, deadline=None, suppress_health_check=list(HealthCheck)
+)
+pytestmark = pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+
+
+@generated
+@given(TYPED_VALUES)
+def test_generated_values_arrive_unchanged(typed):
+    assert_arrives(*typed)
+
+
+@generated
+@given(TYPED_VALUES)
+def test_no_version_misreads_generated_values_of_another(released, typed):
+    assert_works_across_versions(released, *typed)
+
+
+EXAMPLES = [
+    (Union[Charge, Refund], Refund("refund")),
+    (Union[Created, Deleted], Deleted(1)),
+    (Deleted, Purged(1, "spam")),
+    (Box[date], Box(DAY)),
+    (Doubling, Doubling(3)),
+    (Patch, Patch(name="Ann", host="10.0.0.1")),
+    (list[Patch], [Patch(email=None), Patch()]),
+    (Account, Account(user_id=7, more=DAY)),
+    (Page[date], Page(items=[DAY])),
+    (Page, Page[date](items=[DAY])),
+    (pydantic.RootModel[Union[str, date]], pydantic.RootModel[Union[str, date]](DAY)),
+    (dict[Level, str], {Level.HIGH: "a"}),
+    (Union[date, str], "2030-01-02"),
+    (Union[Literal["today"], date], DAY),
+    (date, datetime(2030, 1, 2, 3)),
+    (datetime, datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
+    (float, Decimal("0.10")),
+    (Sequence[str], "text"),
+    (str, Slug("a")),
+    (dict[str, list[int]], collections.defaultdict(list, a=[1])),
+    (None, {1: (DAY, b"\xff"), (2, None): {float("nan")}, None: -0.0, 2.5: 1j}),
+    (None, [collections.Counter("aab"), collections.OrderedDict(b=1, a=2), collections.deque([1], 5)]),
+    (None, [Created(1), Level.HIGH, Patch(), Fraction(1, 3), Path("/a"), PurePosixPath("b"), timedelta.max]),
+    (None, {"$punctual": {"self": ["tuple"]}}),
+    (None, {"result_left_out": True}),
+]
+
+
+@pytest.mark.parametrize(("hint", "value"), EXAMPLES, ids=range(len(EXAMPLES)))
+def test_examples_arrive_unchanged_and_no_version_misreads_them(hint, value, request):
+    assert_arrives(hint, value)
+    assert_works_across_versions(request.getfixturevalue("released"), hint, value)
+
+
+def with_state(value, **attributes):
+    for name, one in attributes.items():
+        setattr(value, name, one)
+    return value
+
+
+def circular():
+    items = []
+    items.append(items)
+    return items
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "fix"),
+    [
+        (Login, Login(password="sesame"), "get_secret_value"),
+        (Hidden, Hidden(code="7"), "separate argument"),
+        (Hidden, with_state(Hidden(), _note="private"), "register_type"),
+        (Slug, with_state(Slug("a"), language="de"), "register_type"),
+        (None, Money(1), "register_type"),
+        (None, dataclasses.make_dataclass("Elsewhere", [])(), "annotations"),
+        (None, collections.defaultdict(lambda: 1), r"dict\(value\)"),
+        (None, {1: "a", "1": "b"}, "keys of one type"),
+        (None, ["\udc80"], "as bytes"),
+        (None, circular(), "flatter"),
+        (list[Created], "no list", "does not match its annotation"),
+    ],
+    ids=range(11),
+)
+def test_a_value_that_would_change_is_rejected_with_its_name_and_the_fix(hint, value, fix):
+    with pytest.raises((TypeError, ValueError), match=f"cannot enqueue echo: .*{fix}.*argument 'given'") as raised:
+        echo_task(hint)[1].prepare(value)
+    assert "sesame" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "arrives"),
+    [
+        (UUID, str(UUID(int=1)), UUID(int=1)),
+        (list[Created], [{"id": 1}], [Created(1)]),
+        (Union[Charge, Refund], {"kind": "refund"}, Refund("refund")),
+        (dict[Level, Box[date]], {"1": {"content": "2030-01-02"}}, {Level.HIGH: Box(DAY)}),
+        (str, type("SafeString", (str,), {})("a"), "a"),
+        (Mapping[str, int], types.MappingProxyType({"a": 1}), {"a": 1}),
+    ],
+)
+def test_the_json_form_and_unknown_subclasses_become_the_annotated_type(hint, value, arrives):
+    _, task, received = echo_task(hint)
+    run(task, task.prepare(value).body)
+    assert described(received) == described([arrives])
+
+
+def test_the_payload_keeps_its_plain_json_for_other_languages():
+    assert echo_task(list[Created])[1].prepare([Created(1)]).payload == {"given": [{"id": 1}]}
+    payload = echo_task(Patch)[1].prepare(patch := Patch(name="Ann")).payload
+    assert payload["given"] == patch.model_dump(mode="json")
+
+
+def test_a_note_cannot_name_a_class_outside_the_task():
+    _, task, received = echo_task(None)
+    for note in (
+        ["subclass", "subprocess.Popen", None],
+        ["dataclass", "Submission", None],
+        ["enum", "Slug", None],
+        ["later"],
+    ):
+        with pytest.raises(TypeError, match="argument 'given'"):
+            run(task, {"payload": {"given": "true", "$punctual": {"given": note}}})
+    assert received == []
+
+
+def test_registered_types_arrive_and_lossy_functions_are_noticed():
+    try:
+        punctual.register_type(Money, lambda money: money.cents, Money)
+        punctual.register_type(
+            pydantic.SecretStr, lambda s: s.get_secret_value()[::-1], lambda s: pydantic.SecretStr(s[::-1])
+        )
+        for hint in (None, list[Money], list[Union[int, Money]]):
+            assert_arrives(hint, [Money(1), Money(Decimal("2.5"))])
+        _, task, received = echo_task(Login)
+        run(task, body := task.prepare(Login(password="sesame")).body)
+        assert (received[0].password.get_secret_value(), body["payload"]["given"]) == ("sesame", {"password": "emases"})
+        with pytest.raises(ValueError, match="already registered"):
+            punctual.register_type(Slug, str, Slug, name="Money")
+        punctual.register_type(Money, lambda money: int(money.cents), Money)
+        with pytest.raises(ValueError, match="cannot be rebuilt unchanged"):
+            echo_task(Money)[1].prepare(Money(2.5))
+    finally:
+        _values.registrations.clear()
+    with pytest.raises(TypeError, match=r"SecretStr is unknown here; call punctual\.register_type"):
+        run(task, body)
+
+
+def test_arguments_are_copied_at_the_call():
+    app, task, received = echo_task(None)
+
+    async def main():
+        user, calls = {"id": 0, "box": Box([])}, []
+        for number in (1, 2):
+            user["id"] = number
+            user["box"].content.append(number)
+            calls.append(task.enqueue_async(user))
+        return await asyncio.gather(*calls, task.enqueue_async(object()), return_exceptions=True)
+
+    with testing.capture(app) as queue:
+        assert isinstance(asyncio.run(main())[2], TypeError)
+        queue.run_all()
+    assert received == [{"id": 1, "box": Box([1])}, {"id": 2, "box": Box([1, 2])}]
+
+
+def test_frameworks_take_enqueue_async_for_a_coroutine_function():
+    from starlette.background import BackgroundTask
+
+    app, task, _ = echo_task(None)
+    with testing.capture(app) as queue:
+        asyncio.run(BackgroundTask(task.enqueue_async, (1,))())
+    assert queue.calls(task) == [{"given": [1]}]
+
+
+def test_a_result_that_would_change_is_unavailable():
+    app = punctual.App()
+
+    @app.task
+    def log_in() -> Login:
+        return Login(password="sesame")
+
+    with testing.capture(app), pytest.raises(punctual.ResultUnavailable, match="get_secret_value"):
+        log_in.enqueue().result()
+
+
+@pytest.mark.parametrize("takes_any_name", [False, True])
+def test_a_0_2_0_worker_leaves_a_job_that_it_would_lose_or_misread_to_a_new_one(released, app, node, queue, takes_any_name):
+    old_app = released.App(client=released.Client(node, timeout=PATIENCE), queue=queue)
+    function = (lambda **named: named) if takes_any_name else (lambda ids: {"ids": ids})
+    options = {"name": "work", "max_attempts": 5 if takes_any_name else 1}
+    old_app.task(**options)(function)
+    task = app.task(**options)(function)
+    with_notes, plain = task.enqueue(ids=(1, 2)), task.enqueue(ids=[1, 2])
+    with serving(old_app.worker(slots=1)):
+        assert plain.result(PATIENCE) == {"ids": [1, 2]}
+    assert with_notes.execution()["attempts"] == []
+    with serving(app.worker()):
+        assert with_notes.result(PATIENCE) == {"ids": (1, 2)}
