@@ -1,15 +1,10 @@
 """The outbox against a real PostgreSQL: each committed row becomes exactly one execution."""
 
 import asyncio
+import contextlib
 import itertools
-import os
-import shutil
-import signal
-import subprocess
 import sys
-import tempfile
 import threading
-from pathlib import Path
 
 import asyncpg
 import django.db
@@ -20,6 +15,8 @@ import sqlalchemy.ext.asyncio
 import sqlalchemy.orm
 from conftest import PATIENCE, free_port, until
 from django.conf import settings
+from django.utils.connection import ConnectionProxy
+from postgres import Postgres
 
 import punctual
 from punctual import outbox
@@ -29,23 +26,14 @@ TEXT = "it's 100%s :name $1 \\ \0 \U0001f600"
 
 
 @pytest.fixture(scope="module")
-def database():
-    programs, port = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent, str(free_port())
-    # Not under pytest's directory, which the user postgres cannot enter. PostgreSQL does not run as root.
-    with tempfile.TemporaryDirectory() as data:
-        place = {"cwd": data, "user": "postgres" if os.geteuid() == 0 else None}
-        if place["user"]:
-            shutil.chown(data, place["user"])
-        options = "--no-sync --auth trust --username postgres --encoding UTF8 --no-locale ."
-        subprocess.run([programs / "initdb", *options.split()], check=True, **place)
-        options = "-D . -c listen_addresses=127.0.0.1 -c unix_socket_directories= -c fsync=off -c shared_buffers=16MB"
-        process = subprocess.Popen([programs / "postgres", *options.split(), "-p", port], **place)
-        try:
-            until(lambda: subprocess.run([programs / "pg_isready", "-q", "-h", "127.0.0.1", "-p", port]).returncode == 0)
-            yield f"postgresql://postgres@127.0.0.1:{port}/postgres"
-        finally:
-            process.send_signal(signal.SIGQUIT)
-            process.wait()
+def postgres():
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def database(postgres):
+    return postgres.url
 
 
 @pytest.fixture
@@ -81,9 +69,11 @@ def relay_once(database, client):
 def open_django(database):
     port = database.split(":")[2].split("/")[0]
     options = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres", "HOST": "127.0.0.1"}
-    settings.configure(DATABASES={"default": {**options, "PORT": port, "AUTOCOMMIT": False}})
-    django.setup()
-    return django.db.connection
+    if not settings.configured:
+        settings.configure()
+        django.setup()
+    connections = django.db.ConnectionHandler({"default": {**options, "PORT": port, "AUTOCOMMIT": False}})
+    return ConnectionProxy(connections, "default")
 
 
 def open_sqlalchemy(database):
@@ -215,3 +205,84 @@ def test_two_relays_with_kills_lost_connections_and_rollbacks(database, sql, nod
     for relay in relays:
         relay.terminate()
         assert relay.wait(PATIENCE) == 0
+
+
+@contextlib.contextmanager
+def relaying(database, client):
+    """Runs a relay in a thread. Yields a function that waits for a condition, and fails at once if the relay has ended."""
+    relay = outbox.Relay(database, client, interval=0.01)
+    thread = threading.Thread(target=relay.run, daemon=True)
+    thread.start()
+    try:
+        yield lambda condition: until(lambda: condition() if thread.is_alive() else pytest.fail("the relay ended"))
+    finally:
+        relay.stop()
+        thread.join(PATIENCE)
+
+
+def test_relays_share_a_server_connection_behind_pgbouncer(postgres, sql, client, work, stored, caplog):
+    added = {}
+    with postgres.pgbouncer() as pooled, relaying(pooled, client) as wait, relaying(lambda: psycopg.connect(pooled), client):
+        # psycopg prepares a statement at its sixth use.
+        for number in range(15):
+            added[outbox.add(sql, work.prepare(number))] = number
+            wait(lambda: rows(sql) == 0)
+        with psycopg.connect(pooled) as shared:
+            assert not shared.execute("select * from pg_prepared_statements").fetchall()
+    assert stored() == added
+    assert "cannot use" not in caplog.text
+
+
+def test_a_relay_waits_while_the_database_is_read_only(database, sql, client, work, stored, caplog):
+    execution_id = outbox.add(sql, work.prepare(1))
+    sql.execute("alter role postgres set default_transaction_read_only = on")
+    try:
+        with relaying(database, client) as wait:
+            wait(lambda: "read-only" in caplog.text)
+            sql.execute("alter role postgres reset all")
+            wait(lambda: rows(sql) == 0)
+    finally:
+        sql.execute("alter role postgres reset all")
+    assert stored() == {execution_id: 1}
+
+
+def test_rows_are_deleted_even_if_every_submission_outlasts_the_idle_timeout(database, sql, mock, work):
+    def reply_after_the_timeout(request):
+        with psycopg.connect(database, autocommit=True) as watcher:
+            until(lambda: not watcher.execute("select from pg_stat_activity where application_name = 'idle'").fetchall())
+        return 201, {"execution_id": request.body["execution_id"]}
+
+    server = mock(reply_after_the_timeout)
+    outbox.add(sql, work.prepare(1))
+    url = f"{database}?application_name=idle&options=-cidle_in_transaction_session_timeout%3D500ms"
+    with relaying(url, punctual.Client(server.url)) as wait:
+        wait(lambda: rows(sql) == 0)
+    assert server.requests
+
+
+def test_a_relay_that_could_never_work_raises(database, client):
+    for relay in (outbox.Relay(database, client, table="missing"), outbox.Relay("not a connection string", client)):
+        with pytest.raises(psycopg.ProgrammingError):
+            relay.run()
+
+
+def test_add_raises_for_what_the_server_would_reject(sql, work):
+    for submission in (work.prepare("x" * 300_000), work.options(unique_key="k" * 300).prepare(1)):
+        with pytest.raises(ValueError, match="the server would reject"):
+            outbox.add(sql, submission)
+    assert rows(sql) == 0
+
+
+def test_a_row_waits_while_another_task_holds_its_unique_key(database, sql, client, app, queue, work, stored):
+    holder = app.task(name="other")(lambda value: None).options(unique_key=queue).enqueue(0)
+    waiting = outbox.add(sql, work.options(unique_key=queue).prepare(1))
+    outbox.add(sql, work.options(unique_key=queue, on_conflict="return_existing").prepare(2))
+    assert relay_once(database, client) == 2
+    [[error]] = sql.execute(f"select error from {outbox.TABLE}").fetchall()
+    assert "other" in error and "work" in error
+
+    holder.cancel()
+    sql.execute(f"update {outbox.TABLE} set send_at = now()")
+    outbox.add(sql, work.options(unique_key=queue).prepare(3))
+    assert relay_once(database, client) == 2
+    assert (stored(), rows(sql)) == ({holder.id: 0, waiting: 1}, 0)

@@ -16,8 +16,9 @@ import uuid
 from typing import Any, Callable
 
 from ._protocol import Backoff, json_text
+from ._validation import check_submission
 from .client import Client
-from .errors import Error, Unavailable
+from .errors import Error, Refused, Unavailable
 from .submission import Submission, _submit_all
 
 log = logging.getLogger("punctual")
@@ -27,6 +28,11 @@ _ROWS_MAX = 200
 _BODY_BYTES_MAX = 1 << 20
 _REJECTED_RETRY_SECONDS = 60
 _UNAVAILABLE_RETRY_SECONDS = 1
+_LABELS_MAX = 32
+# A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.
+_SAME_TASK_LABEL = {"punctual.unique": "same-task"}
+# Without these, a relay waits for a quarter of an hour or longer on a connection that a failover or a firewall has dropped.
+_TCP_SETTINGS = {"keepalives_idle": 30, "tcp_user_timeout": 60_000}
 _COLUMNS = ("id", "tenant", "body", "traceparent")
 
 
@@ -50,6 +56,8 @@ def add(connection: Any, submission: Submission, *, table: str = TABLE) -> str:
     """Inserts the result of `Task.prepare` in the connection's transaction, and returns the future execution's id.
 
     Takes a connection or cursor of psycopg 2 or 3, Django's `connection`, or a SQLAlchemy `Session` or `Connection`.
+    Raises `ValueError` for a submission that is over the server's limits, and leaves the transaction usable.
+    If the unique key is taken when the row is relayed, no execution gets the returned id.
     """
     if _is_async(connection):
         raise TypeError("this connection is asynchronous; use `await outbox.add_async(...)`")
@@ -97,9 +105,16 @@ def _insert(connection: Any, submission: Submission, table: str) -> tuple[str, t
         raise ValueError("the outbox sets the idempotency key itself; use unique_key or execution_id to avoid duplicates")
     if submission.batch is not None:
         raise ValueError("the outbox cannot add a job to a batch, because the batch may be sealed before the row is relayed")
-    row_id, body = str(uuid.uuid4()), json_text(submission.body)
+    fields, labels = submission.body, submission.body.get("labels") or {}
+    try:
+        check_submission(fields)
+    except Refused as error:
+        raise ValueError(f"the server would reject this job: {error}") from None
+    if submission.requires_same_task and len(labels) < _LABELS_MAX:
+        fields = {**fields, "labels": {**labels, **_SAME_TASK_LABEL}}
+    row_id, body = str(uuid.uuid4()), json_text(fields)
     if len(body) > _BODY_BYTES_MAX:
-        raise ValueError(f"the submission has {len(body)} bytes of JSON; the server accepts payloads of up to 256 KiB")
+        raise ValueError(f"the submission has {len(body)} bytes of JSON, and the outbox accepts up to 1 MiB")
     values = (row_id, submission.tenant, body.decode(), submission.traceparent)
     library = _library(connection)
     marks = {"sqlalchemy": [f":{name}" for name in _COLUMNS], "asyncpg": ["$1", "$2", "$3", "$4"]}
@@ -130,23 +145,29 @@ class Relay:
         self._client = client or Client()
         self._table, self._interval = _checked(table), interval
         self._is_stopped = False
+        self._unrecorded: dict[str, str | Exception] = {}
 
     def run(self) -> None:
-        """Relays until `stop` is called. It waits for a database or server that is down."""
-        backoff = Backoff()
+        """Relays until `stop` is called. After an error of the database, it waits and connects again.
+
+        It raises only if it could never have worked: for a missing table or privilege, or a malformed connection string.
+        """
+        backoff, has_worked = Backoff(), False
         while not self._is_stopped:
             try:
                 with contextlib.closing(self._connect()) as connection:
+                    # psycopg 3 prepares repeated statements, which a pooler such as PgBouncer mixes up between its clients.
+                    if hasattr(connection, "prepare_threshold"):
+                        connection.prepare_threshold = None
                     while not self._is_stopped:
                         is_full = self.relay_once(connection) == _ROWS_MAX
-                        backoff.failures = 0
+                        backoff.failures, has_worked = 0, True
                         self._pause(0 if is_full else self._interval)
             except Exception as error:
-                # DB-API drivers share these names but no base class.
-                if not {"OperationalError", "InterfaceError"} & {kind.__name__ for kind in type(error).__mro__}:
+                if not _is_database_error(error) or (_is_database_error(error, "ProgrammingError") and not has_worked):
                     raise
                 pause = backoff.next()
-                log.warning("the outbox's database is unavailable; trying again in %.1f s: %s", pause, error)
+                log.warning("cannot use the outbox's database; trying again in %.1f s: %s", pause, error)
                 self._pause(pause)
 
     def stop(self) -> None:
@@ -155,16 +176,25 @@ class Relay:
 
     def relay_once(self, connection: Any) -> int:
         """Relays one batch in one transaction, and returns the number of rows that it handled."""
+        # If submitting takes longer than the database's idle timeout, the same batch would otherwise be repeated for ever.
+        if self._unrecorded:
+            self._record(connection, self._unrecorded)
         with connection.cursor() as cursor:
             cursor.execute(
-                f"select id::text, tenant, body::text, traceparent from {self._table} "
+                f"select id::text, tenant, body::text, traceparent, error from {self._table} "
                 f"where send_at <= now() order by send_at limit {_ROWS_MAX} for update skip locked"
             )
             rows = cursor.fetchall()
-            outcomes = self._submit(rows)
-            if sent := [row_id for row_id, outcome in outcomes.items() if not isinstance(outcome, Exception)]:
+        self._unrecorded = outcomes = self._submit(rows)
+        self._record(connection, outcomes)
+        return len(rows)
+
+    def _record(self, connection: Any, outcomes: dict[str, str | Exception]) -> None:
+        """Deletes the rows that were submitted, postpones the others, and commits."""
+        failures = {row_id: outcome for row_id, outcome in outcomes.items() if isinstance(outcome, Exception)}
+        with connection.cursor() as cursor:
+            if sent := [row_id for row_id in outcomes if row_id not in failures]:
                 cursor.execute(f"delete from {self._table} where id = any(%s::uuid[])", (sent,))
-            failures = {row_id: outcome for row_id, outcome in outcomes.items() if isinstance(outcome, Exception)}
             for row_id, error in failures.items():
                 seconds = _UNAVAILABLE_RETRY_SECONDS if isinstance(error, Unavailable) else _REJECTED_RETRY_SECONDS
                 cursor.execute(
@@ -173,20 +203,26 @@ class Relay:
                     (str(error).replace("\0", "")[:2_000], seconds, row_id),
                 )
         connection.commit()
+        self._unrecorded = {}
         if failures:
             log.warning("%d outbox rows were not submitted, such as %s: %s", len(failures), *next(iter(failures.items())))
-        return len(rows)
 
     def _submit(self, rows: list[Any]) -> dict[str, str | Exception]:
         outcomes: dict[str, str | Exception] = {}
         submissions = {}
-        for row_id, tenant, text, traceparent in rows:
+        for row_id, tenant, text, traceparent, last_error in rows:
             try:
                 submissions[row_id] = _submission(row_id, tenant, text, traceparent)
             except (ValueError, RecursionError) as error:
                 outcomes[row_id] = Error(f"the row is not a valid submission: {error}")
+                continue
+            if submissions[row_id].requires_same_task and "unique_key_held" in (last_error or ""):
+                # Under the old key, the server would repeat for a day that the other task's job exists.
+                submissions[row_id].idempotency_key = None
         # A row that a quota holds back is not waited for, because the other rows are locked meanwhile.
-        outcomes.update(zip(submissions, _submit_all(self._client, list(submissions.values()), once_within=10.0)))
+        results = _submit_all(self._client, list(submissions.values()), once_within=10.0)
+        for (row_id, submission), result in zip(submissions.items(), results):
+            outcomes[row_id] = _outcome(row_id, submission, result)
         return outcomes
 
     def _pause(self, seconds: float) -> None:
@@ -204,7 +240,29 @@ def _submission(row_id: str, tenant: str, text: str, traceparent: str | None) ->
     json_text(body)
     body["execution_id"] = body.get("execution_id") or _execution_id(row_id)
     is_traced = traceparent and re.fullmatch(r"[0-9a-f-]{55}", traceparent)
-    return Submission(tenant, body, row_id, traceparent if is_traced else None)  # type: ignore[arg-type]
+    submission = Submission(tenant, body, row_id, traceparent if is_traced else None)  # type: ignore[arg-type]
+    labels = body.get("labels")
+    submission.requires_same_task = (
+        isinstance(body.get("unique"), dict) and isinstance(labels, dict) and _SAME_TASK_LABEL.items() <= labels.items()
+    )
+    return submission
+
+
+def _outcome(row_id: str, submission: Submission, result: str | Error) -> str | Error:
+    own_id = _execution_id(row_id)
+    # Only this row can have created an execution with its id.
+    if isinstance(result, Refused) and result.code == "id_conflict" and submission.body["execution_id"] == own_id:
+        return own_id
+    if isinstance(result, str) and result != submission.body["execution_id"]:
+        log.info("outbox row %s created no execution, because %s holds its unique key", row_id, result)
+    return result
+
+
+def _is_database_error(error: BaseException, *names: str) -> bool:
+    """DB-API drivers share the names of their errors, but no base class."""
+    return any(
+        kind.__name__ in (names or ("DatabaseError", "OperationalError", "InterfaceError")) for kind in type(error).__mro__
+    )
 
 
 def _connector(database: str) -> Callable[[], Any]:
@@ -212,4 +270,4 @@ def _connector(database: str) -> Callable[[], Any]:
         psycopg = importlib.import_module("psycopg")
     except ImportError as error:
         raise ImportError("the relay needs psycopg 3: pip install 'psycopg[binary]'") from error
-    return lambda: psycopg.connect(database)
+    return lambda: psycopg.connect(**{**_TCP_SETTINGS, **psycopg.conninfo.conninfo_to_dict(database)})
