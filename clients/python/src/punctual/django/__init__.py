@@ -1,0 +1,5 @@
+"""A backend for Django's Tasks API: `django.tasks`, or the `django-tasks` package. See django.md."""
+
+from ._declarations import options, periodic
+
+__all__ = ["options", "periodic"]
