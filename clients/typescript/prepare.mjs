@@ -1,7 +1,7 @@
-// Builds dist/ when npm packs or installs this folder. `npm install ./folder` runs this without the folder's
-// devDependencies, so the compiler is installed first if it is missing.
+// Builds dist/, as an ES module and as CommonJS, when npm packs or installs this folder. `npm install ./folder` runs
+// this without the folder's devDependencies, so the compiler is installed first if it is missing.
 import { execFileSync, execSync } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 
 const compiler = "node_modules/typescript/bin/tsc";
 if (!existsSync(compiler)) {
@@ -10,4 +10,7 @@ if (!existsSync(compiler)) {
     stdio: ["ignore", 2, 2],
   });
 }
-execFileSync(process.execPath, [compiler], { stdio: ["ignore", 2, 2] });
+for (const project of ["tsconfig.json", "tsconfig.cjs.json"])
+  execFileSync(process.execPath, [compiler, "--project", project], { stdio: ["ignore", 2, 2] });
+// The package's own "type" would make these files ES modules.
+writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');

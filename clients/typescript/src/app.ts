@@ -2,19 +2,38 @@
 import { hostname } from "node:os";
 
 import { BatchHandle, creationOf, type BatchOptions } from "./batch.js";
+import { Bulk, type BulkHandler, type BulkOptions } from "./bulk.js";
 import { Client } from "./client.js";
 import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
-import { scheduleOf, type JobOptions, type PeriodicOptions } from "./options.js";
+import { Keys } from "./keys.js";
+import { PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, type PeriodicOptions, type TaskOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
-import { validate, type StandardSchema } from "./schema.js";
-import type { ClientOptions } from "./settings.js";
-import { PeriodicTask, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
-import { lazyHandlers, Worker, type SignalSource, type WorkerOptions } from "./worker.js";
+import { InvalidArguments, validate, type StandardSchema } from "./schema.js";
+import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
+import { PeriodicTask, storedResults, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
+import { argumentsOf, packResult, TYPES_LABEL, unpackResult, WORKER_LABELS } from "./values.js";
+import { only, optionNames, reportUnknown } from "./warnings.js";
+import { extensions, Worker, WORKER_OPTIONS, type SignalSource, type WorkerOptions } from "./worker.js";
+
+const APP_OPTIONS = optionNames(
+  CLIENT_OPTIONS,
+  "name rolloutWindow tenant client values retryInvalidArguments outboxTable",
+);
+const RUN_OPTIONS = optionNames(
+  [...WORKER_OPTIONS].filter((name) => name !== "kinds" && name !== "client").join(" "),
+  "syncSchedules",
+);
+const BULK_OPTIONS = optionNames(TASK_OPTIONS, "maxSize maxWait");
+const SYNC_OPTIONS = optionNames("prune cancel force");
+
+/** For each app, the function that gives the stored form of a task's result. The test fake needs it too. */
+export const packers = new WeakMap<App, (task: string, result: unknown) => unknown>();
 
 const TASK_NAME = /^[A-Za-z0-9][\w.:/-]{0,127}$/;
 const APP_NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
 
-export interface AppOptions extends ClientOptions {
+/** `values` and `retryInvalidArguments` are defaults for the app's tasks. */
+export interface AppOptions extends ClientOptions, Pick<TaskOptions, "values" | "retryInvalidArguments"> {
   /** Prefixes the schedules of periodic tasks. Apps that share a tenant need different names. Default: "app". */
   name?: string;
   /** For this many milliseconds after a schedule changed, a replica with an earlier definition leaves it alone. Default: one hour. */
@@ -23,6 +42,8 @@ export interface AppOptions extends ClientOptions {
   tenant?: string;
   /** Default: a client made from these options at first use. */
   client?: Client;
+  /** The table for `addToOutbox`. Default: "punctual_outbox". */
+  outboxTable?: string;
 }
 
 export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "client"> {
@@ -30,14 +51,15 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   queues?: string | string[];
   /** How many jobs run at the same time. Default: 10. */
   slots?: number;
-  /** Whether the schedules of periodic tasks are synchronised at startup. Default: true. */
+  /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;
 }
 
 interface Definition {
-  queue: string;
+  options: TaskOptions;
   schema: StandardSchema | undefined;
   handler: TaskHandler<never, unknown> | undefined;
+  bulk?: Bulk;
 }
 
 type Hook = () => unknown;
@@ -47,25 +69,31 @@ export class App {
   readonly #options: AppOptions;
   readonly #definitions = new Map<string, Definition>();
   readonly #schedules: Schedules;
+  readonly #keys = new Keys(this);
   readonly #middleware: Middleware[] = [];
   readonly #startupHooks: Hook[] = [];
   readonly #shutdownHooks: Hook[] = [];
   #client: Client | undefined;
   #tenant: string | undefined;
-  #worker: Worker | undefined;
+  /** Empty unless the app is running. */
+  #workers: Worker[] = [];
 
   constructor(options: AppOptions = {}) {
+    reportUnknown("App", options, APP_OPTIONS);
     this.name = options.name ?? "app";
     if (!APP_NAME.test(this.name))
       throw new TypeError(`invalid app name "${this.name}": use up to 63 characters of a-z, 0-9, _ and -`);
     this.#schedules = new Schedules(this, this.name, options.rolloutWindow);
     this.#options = options;
     this.#client = options.client;
+    packers.set(this, (task, result) =>
+      this.#definitions.get(task)?.options.values === "json" ? result : packResult(result),
+    );
   }
 
   /** Created at first use, so that a module can define tasks before the environment is loaded. */
   get client(): Client {
-    return (this.#client ??= new Client(this.#options));
+    return (this.#client ??= new Client(only(this.#options, CLIENT_OPTIONS)));
   }
 
   set client(client: Client) {
@@ -76,6 +104,10 @@ export class App {
     return (this.#tenant ??= this.#options.tenant ?? (process.env["PUNCTUAL_TENANT"] || "default"));
   }
 
+  get outboxTable(): string | undefined {
+    return this.#options.outboxTable;
+  }
+
   get middleware(): readonly Middleware[] {
     return this.#middleware;
   }
@@ -83,26 +115,49 @@ export class App {
   /** Defines a task whose arguments are validated by `schema`, at `enqueue` and again before the handler runs. */
   task<Input, Output, Result = unknown>(
     name: string,
-    options: JobOptions & { schema: StandardSchema<Input, Output> },
+    options: TaskOptions & { schema: StandardSchema<Input, Output> },
     handler?: TaskHandler<Output, Result>,
   ): Task<Input, Result>;
   /** Defines a task. Without a handler it can only be enqueued, and another program runs it. */
   task<Args = void, Result = unknown>(
     name: string,
-    options?: JobOptions,
+    options?: TaskOptions,
     handler?: TaskHandler<Args, Result>,
   ): Task<Args, Result>;
   /** Defines a task with default options. */
   task<Args = void, Result = unknown>(name: string, handler: TaskHandler<Args, Result>): Task<Args, Result>;
   task(
     name: string,
-    second: (JobOptions & { schema?: StandardSchema }) | TaskHandler<never, unknown> = {},
+    second: (TaskOptions & { schema?: StandardSchema }) | TaskHandler<never, unknown> = {},
     third?: TaskHandler<never, unknown>,
   ): Task<never> {
-    const [{ schema, ...defaults }, handler] =
+    const [{ schema, ...options }, handler] =
       typeof second === "function" ? [{ schema: undefined }, second] : [second, third];
-    this.#define(name, { queue: (defaults as JobOptions).queue ?? "default", schema, handler });
-    return new Task(this, name, defaults, schema);
+    reportUnknown(`the task ${name}`, options, TASK_OPTIONS);
+    return new Task(this, name, this.#define(name, { options, schema, handler }), schema);
+  }
+
+  /** Defines a bulk task whose jobs are validated one by one. A job with invalid arguments fails alone. */
+  bulkTask<Input, Output, Result = unknown>(
+    name: string,
+    options: TaskOptions & BulkOptions & { schema: StandardSchema<Input, Output> },
+    handler: BulkHandler<Output, Result>,
+  ): Task<Input, Result>;
+  /** Defines a task whose handler takes many jobs at once. They are enqueued, retried and reported one by one. */
+  bulkTask<Args, Result = unknown>(
+    name: string,
+    options: TaskOptions & BulkOptions,
+    handler: BulkHandler<Args, Result>,
+  ): Task<Args, Result>;
+  bulkTask(
+    name: string,
+    { schema, ...options }: TaskOptions & BulkOptions & { schema?: StandardSchema },
+    handler: BulkHandler<never, unknown>,
+  ): Task<never> {
+    reportUnknown(`the task ${name}`, options, BULK_OPTIONS);
+    const bulk = new Bulk(options, handler);
+    const join: TaskHandler<never, unknown> = (args, job) => bulk.add({ args, job }, patienceOf(job));
+    return new Task(this, name, this.#define(name, { options, schema, handler: join, bulk }), schema);
   }
 
   /** Defines a task that runs on a schedule, given as options or as a cron expression. It can also be enqueued directly. */
@@ -115,11 +170,12 @@ export class App {
     const id = this.#schedules.idOf(name);
     if (this.#schedules.declared.has(id))
       throw new TypeError(`two periodic tasks have the schedule id ${id}; rename ${name}`);
-    const schedule = scheduleOf(name, options);
-    this.#define(name, { queue: options.queue ?? "default", schema: undefined, handler: (_, job) => handler(job) });
+    reportUnknown(`the periodic task ${name}`, options, PERIODIC_OPTIONS);
+    const schedule = scheduleOf(name, withKey(name, options));
+    const completed = this.#define(name, { options, schema: undefined, handler: (_, job) => handler(job) });
     this.#schedules.declared.set(id, schedule);
-    // In `enqueue`, `after` names jobs and not schedules.
-    const defaults = { ...options, after: undefined };
+    // In `enqueue`, `after` and `runIf` are about jobs and not schedules.
+    const defaults = { ...completed, after: undefined, runIf: undefined };
     return new PeriodicTask(this, name, defaults, id);
   }
 
@@ -156,41 +212,51 @@ export class App {
     return this;
   }
 
-  /** Writes the periodic tasks to the server, and returns the outcome by schedule id. `run` does this at startup. */
-  async syncSchedules({ prune, force }: SyncOptions = {}): Promise<Record<string, SyncOutcome>> {
+  /** Writes the periodic tasks and key limits to the server, and returns the outcome by schedule id. `run` does this at startup. */
+  async syncSchedules(options: SyncOptions = {}): Promise<Record<string, SyncOutcome>> {
+    reportUnknown("syncSchedules", options, SYNC_OPTIONS);
+    const { prune, cancel = false, force } = options;
+    if (cancel && !prune) throw new TypeError("cancel applies to the schedules that are pruned; also pass prune: true");
     if (prune && this.#options.name === undefined) {
       throw new TypeError(
         'pruning needs a named app, such as new App({ name: "billing" }), to tell its schedules from others',
       );
     }
+    await this.#keys.sync();
     return {
       ...(await this.#schedules.sync(force ? "force" : "start")),
-      ...(prune && (await this.#schedules.prune())),
+      ...(prune && (await this.#schedules.prune(cancel))),
     };
   }
 
   /** Runs one job in this process, with validation and middleware, and returns its result. Reports nothing to the server. */
   async execute(job: TaskJob): Promise<unknown> {
-    return this.#dispatch(job, 0);
+    return this.#dispatch(restored(job), 0);
   }
 
   /** Runs jobs until SIGTERM, SIGINT or `drain`, then finishes the running ones. */
   async run(options: RunOptions = {}): Promise<void> {
-    if (this.#worker) throw new TypeError("the app is already running");
-    const worker = (this.#worker = this.#newWorker(options));
+    if (this.#workers.length > 0) throw new TypeError("the app is already running");
+    reportUnknown("run", options, RUN_OPTIONS);
+    const workers = (this.#workers = this.#newWorkers(options));
     const ended = new AbortController();
     const errors: unknown[] = [];
     try {
       for (const hook of this.#startupHooks) await hook();
       const giveUp = (error: unknown): void => {
-        errors.push(error);
-        worker.drain();
+        // The workers of bulk tasks fail for the same causes as the others.
+        if (!errors.some((other) => String(other) === String(error))) errors.push(error);
+        this.drain();
       };
-      // Beside the worker, so that an app which starts during an outage waits for the server and still reacts to signals.
-      const needsSync = (options.syncSchedules ?? true) && this.#schedules.declared.size > 0;
-      const syncing = needsSync && this.#schedules.keepInSync(options.log ?? console, ended.signal).catch(giveUp);
-      await worker.run().finally(() => ended.abort());
-      await syncing;
+      // Beside the workers, so that an app which starts during an outage waits for the server and still reacts to signals.
+      const { log = console, syncSchedules = true } = options;
+      const syncing = syncSchedules && [
+        this.#schedules.declared.size > 0 && this.#schedules.keepInSync(log, ended.signal).catch(giveUp),
+        this.#schedules.warnOfUndeclared(log, ended.signal).catch(giveUp),
+      ];
+      await Promise.all(workers.map((worker) => worker.run().catch(giveUp)));
+      ended.abort();
+      await Promise.all(syncing || []);
     } catch (error) {
       errors.push(error);
     }
@@ -199,22 +265,23 @@ export class App {
         .then(hook)
         .catch((error: unknown) => errors.push(error));
     }
-    this.#worker = undefined;
+    this.#workers = [];
     if (errors.length > 0)
       throw errors.length === 1 ? errors[0] : new AggregateError(errors, `the app failed: ${errors.join("; ")}`);
   }
 
   /** Stops claiming. `run` returns when the running jobs are done. */
   drain(): void {
-    this.#worker?.drain();
+    for (const worker of this.#workers) worker.drain();
   }
 
   /** Drains and aborts the signals of the running jobs. */
   stop(): void {
-    this.#worker?.stop();
+    for (const worker of this.#workers) worker.stop();
   }
 
-  #define(name: string, definition: Definition): void {
+  /** Returns the task's options, completed with the app's. */
+  #define(name: string, definition: Definition): TaskOptions {
     if (!TASK_NAME.test(name)) {
       throw new TypeError(
         `invalid task name "${name}": use up to 128 letters, digits and . _ - : /, starting with a letter or digit`,
@@ -222,23 +289,58 @@ export class App {
     }
     if (this.#definitions.has(name))
       throw new TypeError(`the task ${name} is already defined; task names must be unique in an app`);
-    this.#definitions.set(name, definition);
+    const options = withKey(name, definition.options);
+    options.values ??= this.#options.values ?? (definition.handler && "typed");
+    options.retryInvalidArguments ??= this.#options.retryInvalidArguments;
+    if (![undefined, "json", "typed"].includes(options.values))
+      throw new TypeError(`the option values of task ${name} must be "json" or "typed", not ${options.values}`);
+    if (options.keyLimit !== undefined) this.#keys.declare(options.concurrencyKey!, options.keyLimit);
+    this.#definitions.set(name, { ...definition, options });
+    return options;
   }
 
-  #newWorker(options: RunOptions): Worker {
+  /** One worker for the ordinary tasks, and one for each bulk task, whose waiting jobs would otherwise fill the slots. */
+  #newWorkers(options: RunOptions): Worker[] {
     const runnable = [...this.#definitions].filter(([, definition]) => definition.handler);
     if (runnable.length === 0)
       throw new TypeError("the app has no task with a handler; import the modules that define them before run()");
-    const queues = options.queues ?? [...new Set(runnable.map(([, definition]) => definition.queue))];
-    const dispatch = (job: RunningJob, source: SignalSource): unknown => this.#dispatch(withSignal(job, source), 0);
-    const handler: RunningHandler = (job, signal) => dispatch(job, { signal });
-    lazyHandlers.set(handler, dispatch);
-    const kinds = runnable.map(([name]) => name);
+    const ordinary = runnable.filter(([, { bulk }]) => !bulk);
+    const groups = [ordinary, ...runnable.filter(([, { bulk }]) => bulk).map((task) => [task])];
+    return groups.filter((tasks) => tasks.length > 0).map((tasks) => this.#newWorker(tasks, options));
+  }
+
+  #newWorker(tasks: [string, Definition][], options: RunOptions): Worker {
+    const queues = options.queues ?? [...new Set(tasks.map(([, definition]) => definition.options.queue ?? "default"))];
+    const invoke = (job: RunningJob, source: SignalSource): unknown =>
+      this.#dispatch(withSignal(restored(job), source), 0);
+    const handler: RunningHandler = (job, signal) => invoke(job, { signal, timeLimit: Infinity });
+    const bulk = tasks[0]![1].bulk;
+    const { log = console, syncSchedules = true, slots = 10 } = options;
+    extensions.set(handler, {
+      invoke,
+      pack: packers.get(this)!,
+      prepare: syncSchedules ? (signal) => this.#keys.syncPatiently(log, signal) : undefined,
+      onDrain: () => {
+        bulk?.flush();
+        this.drain();
+      },
+    });
+    const kinds = tasks.map(([name]) => name);
     const rotateQueues = options.rotateQueues ?? !options.queues;
     const needsHost = [...this.#schedules.declared.values()].some((schedule) => schedule.each);
-    const labels = needsHost ? { host: hostname(), ...options.labels } : options.labels;
+    const labels = { ...(needsHost && { host: hostname() }), ...WORKER_LABELS, ...options.labels };
+    const capacity = bulk ? { slots: Math.max(bulk.maxSize, slots), prefetch: 0 } : { slots };
     return new Worker(
-      { ...options, slots: options.slots ?? 10, labels, rotateQueues, queues, kinds, client: this.client },
+      {
+        ...only(options, RUN_OPTIONS),
+        ...{ syncSchedules: undefined },
+        ...capacity,
+        labels,
+        rotateQueues,
+        queues,
+        kinds,
+        client: this.client,
+      },
       handler,
     );
   }
@@ -249,13 +351,48 @@ export class App {
       return middleware.run
         ? middleware.run(job, async () => this.#dispatch(job, index + 1))
         : this.#dispatch(job, index + 1);
-    const { handler, schema } = this.#definitions.get(job.kind) ?? {};
+    const { handler, schema, options } = this.#definitions.get(job.kind) ?? {};
     if (!handler) throw new NotRetryable(`the app has no handler for the task ${job.kind}`);
     const args = job.payload ?? {};
-    return schema
-      ? validate(job.kind, schema, args).then((valid) => handler(valid as never, job))
-      : handler(args as never, job);
+    if (!schema) return handler(args as never, job);
+    return validate(job.kind, schema, args).then(
+      (valid) => handler(valid as never, job),
+      (error: unknown) => {
+        if (!(error instanceof InvalidArguments && options?.retryInvalidArguments)) throw error;
+        throw Object.assign(new Error(error.message), { name: error.name, issues: error.issues });
+      },
+    );
   }
+}
+
+/** A `keyLimit` needs a key. */
+function withKey<Options extends TaskOptions>(task: string, options: Options): Options {
+  return { ...options, concurrencyKey: options.concurrencyKey ?? (options.keyLimit === undefined ? undefined : task) };
+}
+
+/** The job with the types of its arguments and of its parents' results restored. */
+function restored<Job extends RunningJob<unknown>>(job: Job): Job {
+  const payload = argumentsOf(job.payload, job.labels);
+  if (payload === job.payload && !job.parents?.length) return job;
+  // A handler may pass its labels on to a job with other arguments.
+  const labels = { ...job.labels };
+  delete labels[TYPES_LABEL];
+  const parents = job.parents?.map((parent) => {
+    try {
+      const copy = { ...parent, result: unpackResult(parent.result) };
+      storedResults.set(copy, parent.result);
+      return copy;
+    } catch {
+      return parent; // It keeps the reason, which `parentResult` throws.
+    }
+  });
+  return { ...job, payload, labels, parents };
+}
+
+/** How long a job may wait for the rest of its bulk. A crash in that time would spend an attempt, and its time limit runs. */
+function patienceOf(job: TaskJob & { [SOURCE]?: SignalSource }): number {
+  const source = job[SOURCE];
+  return !source || job.attempt >= job.max_attempts ? 0 : source.timeLimit / 10;
 }
 
 const SOURCE = Symbol("signal source");

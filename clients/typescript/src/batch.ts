@@ -3,10 +3,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Batch, CreateBatch, SubmitExecution } from "./calls.js";
 import type { Client } from "./client.js";
-import { ResultTimeout } from "./handle.js";
+import { ResultTimeout, waitFor, type WaitOptions } from "./handle.js";
 import { spanOf, type Duration } from "./options.js";
+import { optionNames, reportUnknown } from "./warnings.js";
 
 const POLL_MS_MAX = 1_000;
+const BATCH_OPTIONS = optionNames("onSuccess onFailure onEnd description labels expiresAfter queue");
 /** Tells a request of `wait` from one of `get`. The fake client runs the jobs when it sees this. */
 export const WAITING = { prefer: "wait=0" };
 
@@ -30,6 +32,7 @@ export interface BatchOptions {
 }
 
 export async function creationOf(options: BatchOptions): Promise<CreateBatch> {
+  reportUnknown("createBatch", options, BATCH_OPTIONS);
   const { description, labels, queue } = options;
   const [on_success, on_failure, on_end] = await Promise.all([options.onSuccess, options.onFailure, options.onEnd]);
   const expires_after = spanOf("expiresAfter", options.expiresAfter);
@@ -64,9 +67,12 @@ export class BatchHandle {
   }
 
   /** Returns the batch when it has ended, in any `state`. Throws `ResultTimeout` after `timeout` ms. */
-  async wait({ timeout = Infinity, signal }: { timeout?: number; signal?: AbortSignal } = {}): Promise<Batch> {
+  async wait(options: WaitOptions = {}): Promise<Batch> {
+    return waitFor(`batch ${this.id}`, options, (deadline, signal) => this.#poll(deadline, signal, options.timeout));
+  }
+
+  async #poll(deadline: number, signal: AbortSignal | undefined, timeout: number | undefined): Promise<Batch> {
     const path = `/v1/tenants/${encodeURIComponent(this.tenant)}/batches/${encodeURIComponent(this.id)}`;
-    const deadline = performance.now() + timeout;
     for (let pause = 20; ; pause = Math.min(pause * 1.5, POLL_MS_MAX)) {
       const batch = await this.#client.call<Batch>("GET", path, { headers: WAITING, signal });
       if (batch.ended_at) return batch;

@@ -5,10 +5,11 @@ import { Batcher } from "./batching.js";
 import { Calls, type CallParts, type Execution, type SubmitExecution } from "./calls.js";
 import type { Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
-import { encode, isObject } from "./json.js";
+import { isObject } from "./json.js";
 import { RESPONSE_FIELDS } from "./response-fields.js";
-import type { ClientOptions } from "./settings.js";
+import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
+import { reportUnknown } from "./warnings.js";
 
 const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions(?:$|\?batch=)/;
 /** Other keys could be read differently in a header and in a JSON body. */
@@ -16,6 +17,9 @@ const PORTABLE_KEY = /^[!-~]+$/;
 
 /** The headers of most enqueues. Recognising the object is cheaper than reading it. */
 export const MINIMAL: Readonly<Record<string, string>> = Object.freeze({ prefer: "return=minimal" });
+
+/** Gives a worker the connection of its client, which is not public. */
+export const connections = new WeakMap<Client, Connection>();
 
 let latest = { tenant: "default", path: "/v1/tenants/default/executions" };
 
@@ -40,7 +44,9 @@ export class Client extends Calls {
 
   constructor(options: ClientOptions = {}) {
     super();
+    reportUnknown("Client", options, CLIENT_OPTIONS);
     this.#connection = connectionFor(options);
+    connections.set(this, this.#connection);
     this.servers = this.#connection.servers;
     this.#timeout = options.timeout ?? 30_000;
     this.#batcher = new Batcher(
@@ -76,7 +82,7 @@ export class Client extends Calls {
   #submit(path: string, { body, query, headers, signal }: RequestParts): Promise<unknown> | undefined {
     if (signal || !isObject(body)) return undefined;
     if (!query && (!headers || headers === MINIMAL))
-      return this.#batcher.submit(path, encode(body), undefined, headers === MINIMAL, undefined);
+      return this.#batcher.submit(path, this.#connection.encode(body), undefined, headers === MINIMAL, undefined);
     for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;
     let key: string | undefined;
     let traceparent: string | undefined;
@@ -90,7 +96,7 @@ export class Client extends Calls {
       else if (header === "traceparent") traceparent = value;
       else return undefined;
     }
-    return this.#batcher.submit(path, encode(body), key, isMinimal, traceparent);
+    return this.#batcher.submit(path, this.#connection.encode(body), key, isMinimal, traceparent);
   }
 
   async #request(method: string, path: string, parts: RequestParts, onceWithin: number | undefined): Promise<unknown> {
@@ -104,7 +110,7 @@ export class Client extends Calls {
     if (method === "POST" && !path.includes("/leases:")) headers["idempotency-key"] = randomBytes(16).toString("hex");
     for (const [name, value] of Object.entries(parts.headers ?? {})) if (value) headers[name.toLowerCase()] = value;
     if ((headers["if-match"] ?? "*") !== "*") headers["if-match"] = `"${headers["if-match"]}"`;
-    const body = parts.body === undefined ? undefined : encode(parts.body);
+    const body = parts.body === undefined ? undefined : this.#connection.encode(parts.body);
     const search = query.toString();
     // A path that the caller wrote by hand may need escaping.
     const target = (search ? `${path}?${search}` : path).replace(/[^!-~]+/g, encodeURIComponent);
@@ -150,6 +156,7 @@ const ROUTES = Object.entries(RESPONSE_FIELDS).map(([route, names]) => ({
 }));
 
 function hasField(value: object, name: string): boolean {
+  if (name === "leases" || name === "results") return Array.isArray((value as Record<string, unknown>)[name]);
   return name === "{}" ? Object.keys(value).length === 0 : name in value;
 }
 

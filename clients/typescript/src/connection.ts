@@ -6,16 +6,18 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Problem } from "./calls.js";
-import { Backoff, errorOf, notPunctual, Unavailable, type Refused } from "./errors.js";
-import { decode, isObject } from "./json.js";
-import { authoritiesOf, originOf, serversOf, tokenOf, type ClientOptions } from "./settings.js";
-import { transportFor, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
+import { Backoff, errorOf, isForeign, notPunctual, Refused, Unavailable } from "./errors.js";
+import { decode, encode, isObject } from "./json.js";
+import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
+import { transportFor, usesSockets, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
 
 const ATTEMPT_MS = 10_000;
 const PROBE_MS = 2_000;
 /** How long requests go through other nodes after the leader's own address failed. */
 const AVOID_MS = 30_000;
 const AVOIDED_MAX = 64;
+/** How many tokens one request tries after its first. */
+const TOKENS_MAX = 3;
 
 export interface Timing {
   /** When to give up, on the clock of `performance.now()`. */
@@ -26,15 +28,25 @@ export interface Timing {
   once?: boolean;
 }
 
+/** What another thread needs to send a request. */
+export interface Endpoint {
+  origin: string;
+  headers: Record<string, string>;
+  ca: string | undefined;
+}
+
 export class Connection {
   readonly servers: readonly string[];
   readonly #transport: Transport;
   readonly #headers: Record<string, string> = { accept: "application/json", "user-agent": "punctual-typescript" };
+  readonly #options: ClientOptions;
+  readonly #authorities: string | undefined;
   readonly #followsLeader: boolean;
   readonly #avoidedUntil = new Map<string, number>();
   /** Where requests go: one of `servers`, or the leader. */
   #current: string;
   #index = 0;
+  #secret: string | undefined;
   #latest: { own: Record<string, string>; all: Record<string, string> } | undefined;
 
   constructor(options: ClientOptions) {
@@ -42,29 +54,57 @@ export class Connection {
     this.#current = this.servers[0]!;
     this.#followsLeader = options.followLeader ?? true;
     const usesTls = this.servers.some((server) => server.startsWith("https:"));
-    this.#transport = transportFor(options.fetch, usesTls ? authoritiesOf(options) : undefined);
-    const token = tokenOf(options);
-    if (token) this.#headers["authorization"] = `Bearer ${token}`;
+    this.#authorities = usesTls ? authoritiesOf(options) : undefined;
+    this.#transport = transportFor(options.fetch, this.#authorities);
+    this.#options = { ...options };
+    this.#secret = tokensOf(options)[0];
+  }
+
+  /** Whether a 401 may end without a restart. */
+  get canRenewToken(): boolean {
+    return tokenFileOf(this.#options) !== undefined;
+  }
+
+  /** Nothing if requests must go through `fetch`. */
+  get endpoint(): Endpoint | undefined {
+    if (!usesSockets(this.#options.fetch, this.#authorities)) return undefined;
+    const authorization = this.secret && { authorization: `Bearer ${this.secret}` };
+    const headers = { ...this.#headers, ...authorization, "content-type": "application/json" };
+    return { origin: this.#current, headers, ca: this.#authorities };
+  }
+
+  protected get secret(): string | undefined {
+    return this.#secret;
+  }
+
+  encode(body: unknown): string {
+    return encode(body, this.#options.bigint);
   }
 
   /** Returns the decoded body of the response. */
   async send(request: HttpRequest, { deadline, wait = 0, once = false }: Timing): Promise<unknown> {
     const { method, target, body, signal } = request;
-    const complete = { method, target, headers: this.#headersOf(request), body, signal };
+    let rejected: (string | undefined)[] | undefined;
     let backoff: Backoff | undefined;
     for (let failedNodes = 0; ;) {
       request.signal?.throwIfAborted();
-      const origin = this.#current;
+      const [origin, secret] = [this.#current, this.#secret];
+      const complete = { method, target, headers: this.#headersOf(request), body, signal };
       const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
       let response: HttpResponse | undefined;
       try {
         response = await this.#transport(origin, complete, timeout);
-        const value = valueOf(origin, request, response);
+        const value = valueOf(origin, request, response, this.#options.bigint === false ? JSON.parse : decode);
         const leader = response.header("x-leader");
         if (leader && this.#followsLeader) this.#follow(leader, response.header("x-leader-id"), origin);
         return value;
       } catch (error) {
         request.signal?.throwIfAborted();
+        if (error instanceof Refused && error.status === 401) {
+          rejected = [...(rejected ?? []), secret];
+          if (this.#renewToken(rejected)) continue;
+        }
+        if (isForeign(error)) this.#leave(origin);
         if (!(error instanceof Unavailable)) throw error;
         if (error.elsewhere) this.#leave(origin);
         // A node that responds 503 during an election may be the next leader.
@@ -83,11 +123,27 @@ export class Connection {
     }
   }
 
+  /** Switches to a token that this request has not tried. Returns whether there is one. */
+  #renewToken(rejected: (string | undefined)[]): boolean {
+    if (!tokenFileOf(this.#options) || rejected.length > TOKENS_MAX) return false;
+    let tokens: string[];
+    try {
+      tokens = tokensOf(this.#options);
+    } catch {
+      return false; // The file may be in the middle of its replacement.
+    }
+    const fresh = tokens.find((token) => !rejected.includes(token));
+    if (fresh === undefined) return false;
+    this.#secret = fresh;
+    this.#latest = undefined;
+    return true;
+  }
+
   /** Batches pass the same object each time and get the same one back, so the transport can reuse its encoding. */
   #headersOf({ headers: own, body }: HttpRequest): Record<string, string> {
     if (own === this.#latest?.own && body !== undefined) return this.#latest.all;
     const all = { ...this.#headers, ...own };
-    if (this.#headers["authorization"]) all["authorization"] = this.#headers["authorization"];
+    if (this.#secret) all["authorization"] = `Bearer ${this.#secret}`;
     if (body === undefined) return all;
     all["content-type"] = "application/json";
     this.#latest = { own, all };
@@ -144,7 +200,12 @@ function mayProbe(leader: string, via: string): boolean {
   return leader.startsWith("https:") === via.startsWith("https:") && isLocal(leader) === isLocal(via);
 }
 
-function valueOf(origin: string, request: HttpRequest, response: HttpResponse): unknown {
+function valueOf(
+  origin: string,
+  request: HttpRequest,
+  response: HttpResponse,
+  parse: (text: string) => unknown,
+): unknown {
   const { status, text } = response;
   if (status >= 300 && status < 400) {
     const location = response.header("location") ?? "another address";
@@ -152,7 +213,7 @@ function valueOf(origin: string, request: HttpRequest, response: HttpResponse): 
   }
   let value: unknown = null;
   try {
-    value = decode(text);
+    value = parse(text);
   } catch {
     // Reported below, with the start of the body.
   }
@@ -160,8 +221,13 @@ function valueOf(origin: string, request: HttpRequest, response: HttpResponse): 
   const mayBeEmpty = status === 204 || !request.target.startsWith("/v1/");
   if (status < 300 && (isObject(value) || mayBeEmpty)) return value;
   if (status < 300) throw unexpected(origin, response);
-  const problem =
-    isObject(value) && "code" in value ? (value as unknown as Problem) : unexpected(origin, response).problem;
+  // Gateways also send JSON errors with a `code`.
+  const isProblem =
+    isObject(value) &&
+    typeof value["code"] === "string" &&
+    typeof value["status"] === "number" &&
+    ("title" in value || "detail" in value);
+  const problem = isProblem ? (value as Problem) : unexpected(origin, response).problem;
   throw errorOf(origin, status, problem, response.header("retry-after"));
 }
 

@@ -41,6 +41,15 @@ export function notPunctual(status: number, detail: string): Refused {
   return refusal(status, "not_punctual", detail, "The response is not from a Punctual server.");
 }
 
+export function isForeign(error: unknown): boolean {
+  return error instanceof Refused && error.code === "not_punctual";
+}
+
+/** Whether Punctual found the content of a request invalid. */
+export function isInvalid(error: unknown): boolean {
+  return error instanceof Refused && [400, 413, 422].includes(error.status) && !isForeign(error);
+}
+
 /** A rejection that the library makes itself, in the form that the server uses. */
 export function refusal(status: number, code: string, detail: string, title = detail): Refused {
   return new Refused(status, { code, status, title, detail, retryable: false, errors: [], request_id: "", type: "" });

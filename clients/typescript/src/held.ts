@@ -21,6 +21,9 @@ export class Held {
   isLost = false;
   /** Progress that the server does not have yet. */
   progress: unknown = undefined;
+  hasDroppedProgress = false;
+  /** Queues the report of a finished job, which waits until the server has the job's progress. */
+  afterProgress: (() => void) | undefined = undefined;
   /** Whether the server stores logs and the job still runs. */
   acceptsOutput = false;
   output: Output | undefined = undefined;
@@ -36,6 +39,7 @@ export class Held {
   readonly #grace: number;
   readonly #timeLimitGrace: number;
   readonly #timeLimitAt: number;
+  #renewedAt = -Infinity;
   #controller: AbortController | undefined = undefined;
 
   /** `serverTime` is the server's clock in the claim's response, in milliseconds since 1970. */
@@ -64,6 +68,10 @@ export class Held {
       if (this.stopped) this.#controller.abort(this.stopped);
     }
     return this.#controller.signal;
+  }
+
+  get isLastAttempt(): boolean {
+    return this.lease.attempt >= this.lease.max_attempts;
   }
 
   get timeLimit(): number {
@@ -99,6 +107,8 @@ export class Held {
   }
 
   renewed(sentAt: number): void {
+    // The watchdog's renewal may be later than the worker's own.
+    sentAt = this.#renewedAt = Math.max(this.#renewedAt, sentAt);
     this.length = this.#leaseMs;
     this.renewAt = sentAt + this.length / 3;
     this.deadline = sentAt + 0.9 * this.length;

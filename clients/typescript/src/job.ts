@@ -1,4 +1,6 @@
 /** What a handler receives, and how its return value or exception becomes a report that the server accepts. */
+import { inspect, types } from "node:util";
+
 import type { Lease, WorkerError } from "./calls.js";
 import { decode, encodeStored } from "./json.js";
 
@@ -9,6 +11,7 @@ const ERROR_BYTES_MAX = 16_000;
 const ERROR_TYPE_BYTES_MAX = 128;
 const MESSAGE_BYTES_MAX = 8_000;
 const CAUSES_MAX = 5;
+const BUILT_IN_ERROR = /^(Aggregate|Eval|Range|Reference|Syntax|Type|URI)?Error$/;
 
 /** Fails the job without a retry. */
 export class NotRetryable extends Error {
@@ -46,8 +49,8 @@ export class Stopped extends Error {
 export interface Job<Payload = any> extends Lease {
   payload: Payload;
   /**
-   * Saves progress with the next lease renewal; a later attempt finds it in `progress`.
-   * Throws if the value cannot be encoded as at most 16 KiB of JSON.
+   * Saves progress within a second, and before the job's outcome; a later attempt finds it in `progress`.
+   * A value that cannot be encoded as at most 16 KiB of JSON is dropped with a warning.
    */
   setProgress(progress: unknown): void;
 }
@@ -69,25 +72,29 @@ export type Handler<Payload = any> = (job: Job<Payload>, signal: AbortSignal) =>
 
 /* eslint-enable @typescript-eslint/no-explicit-any */
 
-/** A copy of a progress value. Throws in the job that set it, because the server would reject the renewal of all jobs. */
-export function checkedProgress(progress: unknown): unknown {
-  let text: string;
+/** A copy of a progress value, or nothing after a warning, because the server would reject the renewal of all jobs. */
+export function checkedProgress(progress: unknown, warn: (problem: string) => void): unknown {
+  let problem: string;
   try {
-    text = encodeStored(progress);
+    const text = encodeStored(progress);
+    const bytes = Buffer.byteLength(text);
+    if (bytes <= PROGRESS_BYTES_MAX) return decode(text);
+    problem = `it has ${bytes} bytes of JSON, and the limit is ${PROGRESS_BYTES_MAX}`;
   } catch (cause) {
-    throw new TypeError(`the progress cannot be encoded as JSON: ${textOf(cause)}`, { cause });
+    problem = `it cannot be encoded as JSON: ${textOf(cause)}`;
   }
-  const bytes = Buffer.byteLength(text);
-  if (bytes > PROGRESS_BYTES_MAX)
-    throw new RangeError(`the progress has ${bytes} bytes of JSON, and the limit is ${PROGRESS_BYTES_MAX}`);
-  return decode(text);
+  warn(problem);
+  return undefined;
 }
 
 /** A copy of a result and its size. The work is done, so a result that cannot be stored is replaced by a note. */
-export function storedResult(result: unknown): { value: unknown; bytes: number; problem?: string } {
+export function storedResult(
+  result: unknown,
+  pack?: (result: unknown) => unknown,
+): { value: unknown; bytes: number; problem?: string } {
   if (result === undefined || result === null) return { value: undefined, bytes: 0 };
   try {
-    const text = encodeStored(result);
+    const text = encodeStored(pack ? pack(result) : result);
     const bytes = Buffer.byteLength(text);
     if (bytes <= RESULT_BYTES_MAX) return { value: decode(text), bytes };
     const problem = `it has ${bytes} bytes of JSON, and the limit is ${RESULT_BYTES_MAX}`;
@@ -100,12 +107,29 @@ export function storedResult(result: unknown): { value: unknown; bytes: number; 
 
 /** Describes anything that a handler can throw, within the server's limits. */
 export function storedError(thrown: unknown): WorkerError {
-  const type = cut(field(thrown, "name") ?? "", ERROR_TYPE_BYTES_MAX) || "Error";
-  const message = cut(field(thrown, "message") ?? textOf(thrown), MESSAGE_BYTES_MAX);
+  const type = cut(typeOf(thrown), ERROR_TYPE_BYTES_MAX) || "Error";
+  const message = cut(messageOf(thrown), MESSAGE_BYTES_MAX);
   const stack = stackOf(thrown, CAUSES_MAX);
   if (!stack) return { type, message };
   const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ type, message }));
   return { type, message, details: { stack: cut(stack, room) } };
+}
+
+/** A class that sets no `name` inherits that of a built-in error, which `non_retryable` would not match. */
+function typeOf(thrown: unknown): string {
+  const name = field(thrown, "name");
+  if (name !== undefined && !BUILT_IN_ERROR.test(name)) return name;
+  const own = typeof thrown === "object" ? field(read(thrown, "constructor"), "name") : undefined;
+  return own && !/^(Object|Array|Error)$/.test(own) ? own : (name ?? "");
+}
+
+/** An object that is not an error may keep the cause in any of its fields. */
+function messageOf(thrown: unknown): string {
+  const message = field(thrown, "message");
+  if (!message) return textOf(thrown);
+  return field(thrown, "stack") !== undefined || types.isNativeError(thrown)
+    ? message
+    : `${message} ${inspected(thrown)}`;
 }
 
 function stackOf(thrown: unknown, causes: number): string {
@@ -131,7 +155,20 @@ function field(thrown: unknown, name: string): string | undefined {
 
 function textOf(value: unknown): string {
   try {
-    return String(value);
+    const text = String(value);
+    // An AggregateError often has no message of its own.
+    const inner = read(value, "errors");
+    if (!text.includes("[object "))
+      return Array.isArray(inner) ? `${text}: ${inner.slice(0, CAUSES_MAX).join("; ")}` : text;
+  } catch {
+    // It has no usable `toString`.
+  }
+  return inspected(value);
+}
+
+function inspected(value: unknown): string {
+  try {
+    return inspect(value, { depth: 4, breakLength: Infinity, maxStringLength: 1_000 });
   } catch {
     return "a value that cannot be converted to text";
   }

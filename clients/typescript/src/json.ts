@@ -12,16 +12,23 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const LONG_INTEGER = /^-?\d{16,}$/;
 const BACKSLASH_OR_SURROGATE = /\\(?:\\|ud[89a-f][\da-f]{2})/g;
 
-/** `JSON.stringify` that writes a bigint as a JSON number. */
-export function encode(value: unknown): string {
+/** `JSON.stringify` that writes a bigint as a JSON number. With `keepsNumbers`, `decode` never takes a number for a bigint. */
+export function encode(value: unknown, keepsNumbers = true): string {
   try {
-    return JSON.stringify(value) ?? "null";
+    const text = JSON.stringify(value) ?? "null";
+    return keepsNumbers ? withExponents(text) : text;
   } catch {
     // A replacer makes every call several times slower, so it is used only after the plain call failed.
     const mark = (marker ??= randomUUID());
     const text = JSON.stringify(value, (_, inner: unknown) => (typeof inner === "bigint" ? `${mark}${inner}` : inner));
-    return text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1");
+    return (keepsNumbers ? withExponents(text) : text).replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1");
   }
+}
+
+/** `JSON.stringify` pads a large number with zeros, which gives the digits of a different integer. */
+function withExponents(text: string): string {
+  if (!SIXTEEN_DIGITS.test(text) || !LONG_NUMBER.test(text)) return text;
+  return text.replace(STRING_OR_NUMBER, (token) => (needsBigInt(token) ? Number(token).toExponential() : token));
 }
 
 /** `JSON.parse` that returns a bigint for an integer that a number would change. */
@@ -36,7 +43,7 @@ export function decode(text: string): unknown {
 }
 
 /** An integer stays a number only if both `String(n)` and `BigInt(n)` give back what was sent. */
-function needsBigInt(token: string): boolean {
+export function needsBigInt(token: string): boolean {
   if (!LONG_INTEGER.test(token)) return false;
   const number = Number(token);
   return String(number) !== token || BigInt(number) !== BigInt(token);

@@ -1,6 +1,6 @@
 /** Sends the output of running jobs. The rest of a job's output travels with its report. */
 import type { AppendLogsResult, LogItem } from "./calls.js";
-import { PunctualError, Refused } from "./errors.js";
+import { isForeign, PunctualError, Refused } from "./errors.js";
 import type { Held } from "./held.js";
 import { lineOf, Output } from "./output.js";
 import { Alarm, type Session } from "./session.js";
@@ -69,7 +69,11 @@ export class Logs {
       return response.retry_after_ms ?? 0;
     } catch (error) {
       if (!(error instanceof PunctualError)) throw error;
-      if (error instanceof Refused && FINAL_STATUSES.includes(error.status))
+      if (
+        error instanceof Refused &&
+        FINAL_STATUSES.includes(error.status) &&
+        (error.status === 413 || !isForeign(error))
+      )
         for (const { held } of sent) held.output!.forget();
       return 0;
     }

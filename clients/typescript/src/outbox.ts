@@ -1,6 +1,6 @@
 /** A worker's undelivered reports. They travel inside the next claim, or in a request of their own when no claim is due. */
 import type { ReportItem, ReportResult } from "./calls.js";
-import { Backoff, Refused, Unavailable } from "./errors.js";
+import { Backoff, isForeign, isInvalid, Refused, Unavailable } from "./errors.js";
 import type { Held } from "./held.js";
 import { logsOf } from "./logs.js";
 import type { Session } from "./session.js";
@@ -12,7 +12,6 @@ const REQUESTS_MAX = 2;
 const KEPT_MS = 60_000;
 /** The server stores this much output together with a report. It takes up to a second to store more. */
 const SMALL_LOG_BYTES = 4 << 10;
-const INVALID_STATUSES = [400, 413, 422];
 
 export class Outbox {
   /** No claim or report is sent before this time, because the last one failed. */
@@ -32,6 +31,10 @@ export class Outbox {
   /** More reports wait than one claim can carry, so the worker delivers them before it claims more work. */
   get isFull(): boolean {
     return this.#queue.length > REPORTS_MAX;
+  }
+
+  get isFailing(): boolean {
+    return this.#backoff.failures > 0;
   }
 
   add(held: Held, report: ReportItem, bytes = 0): void {
@@ -115,12 +118,19 @@ export class Outbox {
   failed(request: "claim" | "report", reported: Held[], error: Unavailable | Refused): void {
     const now = performance.now();
     let again = reported;
-    if (error instanceof Refused && INVALID_STATUSES.includes(error.status)) {
+    if (error instanceof Refused && isInvalid(error)) {
       again = reported.filter((held) => this.#narrowDown(held, error));
-    } else if (error instanceof Refused && error.status < 500 && error.code !== "not_punctual") {
+    } else if (
+      error instanceof Refused &&
+      error.status < 500 &&
+      !isForeign(error) &&
+      !this.#session.contact.isTemporary(error)
+    ) {
       // For example, the token was revoked. A claim may be rejected for a reason that does not apply to its reports.
       again = reported.filter((held) => (held.isSuspect ? this.#giveUp(held, error) : (held.isSuspect = true)));
     } else {
+      // A proxy may have a smaller limit than the server.
+      if (error instanceof Refused && error.status === 413) for (const held of reported) this.#shrink(held);
       const pause = this.#backoff.next(error instanceof Unavailable ? error.retryAfter : undefined);
       this.retryAt = Math.max(this.retryAt, now + pause);
       const action = request === "claim" ? "claim jobs" : "report finished jobs";
@@ -145,6 +155,11 @@ export class Outbox {
     );
     held.report = { ...held.reference, action, retryable };
     return true;
+  }
+
+  #shrink(held: Held): void {
+    if (held.isSuspect) held.output?.keepLast(SMALL_LOG_BYTES);
+    held.isSuspect = true;
   }
 
   #giveUp(held: Held, error: Error): false {

@@ -10,9 +10,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Schedule } from "./calls.js";
 import { pages, type Client } from "./client.js";
-import { Backoff, PunctualError, Refused, Unavailable } from "./errors.js";
+import { Backoff, isForeign, PunctualError, Refused, Unavailable } from "./errors.js";
 import { encode } from "./json.js";
 import type { Log } from "./session.js";
+import { warnOnce } from "./warnings.js";
 
 const APP = "punctual.app";
 const DEFINITION = "punctual.definition";
@@ -24,6 +25,8 @@ const RECHECK_MS = 300_000;
 export interface SyncOptions {
   /** Deletes this app's schedules that are no longer declared. Use it after a deploy has finished. */
   prune?: boolean;
+  /** With `prune`: also cancels the unfinished jobs of the deleted schedules, which no worker may claim any more. */
+  cancel?: boolean;
   /** Also overwrites a newer version's definition, and a schedule that this app did not create. */
   force?: boolean;
 }
@@ -67,18 +70,47 @@ export class Schedules {
     return outcomes;
   }
 
-  async prune(): Promise<Record<string, SyncOutcome>> {
+  async prune(cancel: boolean): Promise<Record<string, SyncOutcome>> {
     const { client, tenant } = this.#host;
     const outcomes: Record<string, SyncOutcome> = {};
-    const prefix = `${this.#app}.`;
-    for await (const { schedule_id, labels, revision } of pages((page) =>
-      client.listSchedules(tenant, { ...page, prefix }),
-    )) {
-      if (!schedule_id || this.declared.has(schedule_id) || labels?.[APP] !== this.#app) continue;
-      await client.deleteSchedule(tenant, schedule_id, { if_match: revision! }).catch(ignoreMissing);
-      outcomes[schedule_id] = "deleted";
+    for await (const { schedule_id, revision, status } of this.#undeclared()) {
+      const id = schedule_id!;
+      await client
+        .deleteSchedule(tenant, id, { if_match: revision!, cancel_open: cancel ? "request" : undefined })
+        .catch(ignoreMissing);
+      outcomes[id] = "deleted";
+      const open = status?.open.total;
+      if (open && !cancel)
+        warnOnce(
+          `the deleted schedule ${id} left ${open} unfinished jobs; cancel them, or next time pass cancel: true with prune`,
+        );
     }
     return outcomes;
+  }
+
+  /** Only advice, so a token that cannot list schedules, or a server that is down, is no error. */
+  async warnOfUndeclared(log: Log, signal: AbortSignal): Promise<void> {
+    try {
+      for await (const { schedule_id, kind, status } of this.#undeclared(signal)) {
+        log.warn(
+          `schedule ${schedule_id} still exists, with ${status?.open.total ?? 0} unfinished jobs, but this app no longer declares the ` +
+            `periodic task ${kind}; after the deploy, remove it with syncSchedules({ prune: true, cancel: true }) in a named app`,
+        );
+      }
+    } catch (error) {
+      if (!(error instanceof PunctualError || signal.aborted)) throw error;
+    }
+  }
+
+  async *#undeclared(signal?: AbortSignal): AsyncGenerator<Schedule> {
+    const { client, tenant } = this.#host;
+    const path = `/v1/tenants/${encodeURIComponent(tenant)}/schedules`;
+    const prefix = `${this.#app}.`;
+    for await (const schedule of pages<Schedule>((page) =>
+      client.call("GET", path, { query: { ...page, prefix }, signal }),
+    ))
+      if (schedule.schedule_id && !this.declared.has(schedule.schedule_id) && schedule.labels?.[APP] === this.#app)
+        yield schedule;
   }
 
   /** Checks regularly, so that after a rollback the version that still runs wins. Throws if the first sync is rejected. */
@@ -89,11 +121,16 @@ export class Schedules {
       try {
         for (const [id, outcome] of Object.entries(await this.sync(mode))) {
           if (outcome === "updated") log.info(`schedule ${id}: updated`);
-          if (outcome === "deferred") log.info(`schedule ${id}: not updated, because a newer deploy changed it recently`);
+          if (outcome === "deferred")
+            log.warn(
+              `schedule ${id}: not updated, because a newer deploy changed it recently; after a rollback, call syncSchedules({ force: true })`,
+            );
         }
         mode = "recheck";
       } catch (error) {
         if (error instanceof Unavailable) pause = backoff.next(error.retryAfter);
+        // The worker decides when to give up on a proxy or a token.
+        else if (isForeign(error) || (error instanceof Refused && error.status === 401)) pause = backoff.next();
         else if (mode === "start") throw error;
         log.warn(`the periodic tasks could not be synchronised; trying again in ${Math.round(pause)} ms: ${error}`);
       }

@@ -10,6 +10,11 @@ export const HOLD_MS = 250;
 /** Time limits count from the claim, so a wait of `HOLD_MS` must be a small part of them. */
 const TIME_LIMIT_MIN_MS = 20 * HOLD_MS;
 
+/** A crash spends an attempt of every job that the worker holds, so only a first attempt that is not also the last may wait. */
+export function mayWait({ lease, isLastAttempt, timeLimit }: Held): boolean {
+  return lease.attempt === 1 && !isLastAttempt && timeLimit >= TIME_LIMIT_MIN_MS;
+}
+
 export class Prefetch {
   readonly #slots: number;
   readonly #max: number;
@@ -25,11 +30,6 @@ export class Prefetch {
   get count(): number {
     if (this.#averageMs > HORIZON_MS) return 0;
     return Math.min(this.#max, this.#streak, Math.floor((this.#slots * HORIZON_MS) / Math.max(this.#averageMs, 0.001)));
-  }
-
-  /** A crash would spend the last attempt of a job that never started, so such work is not prefetched. */
-  claimed({ lease, timeLimit }: Held): void {
-    if (lease.attempt >= lease.max_attempts || timeLimit < TIME_LIMIT_MIN_MS) this.reset();
   }
 
   finished(durationMs: number): void {

@@ -21,7 +21,7 @@ export interface SchemaIssue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-/** The arguments do not match the task's schema. `enqueue` throws it; in a worker it fails the job without a retry. */
+/** The arguments do not match the task's schema. `enqueue` throws it; in a worker it fails the job. */
 export class InvalidArguments extends NotRetryable {
   override name = "InvalidArguments";
   readonly issues: readonly SchemaIssue[];
@@ -46,7 +46,7 @@ export async function validate<Output>(
 ): Promise<Output> {
   const first = await schema["~standard"].validate(payload);
   if (!first.issues) return first.value;
-  const revived = structuredClone(payload);
+  const revived = copyOf(payload);
   const places = new Set(first.issues.filter((issue) => revive(revived, keysOf(issue))).map(placeOf));
   if (places.size === 0) throw new InvalidArguments(task, first.issues);
   const second = await schema["~standard"].validate(revived);
@@ -57,9 +57,16 @@ export async function validate<Output>(
   throw new InvalidArguments(task, second.issues.map(describe));
 }
 
+/** Copies arrays and plain objects. Instances of other classes are shared. */
+function copyOf(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(copyOf);
+  if (!isContainer(value)) return value;
+  return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, copyOf(inner)]));
+}
+
 function revive(root: unknown, keys: string[]): boolean {
   const child = (parent: unknown, key: string): unknown =>
-    isObject(parent) && Object.hasOwn(parent, key) ? parent[key] : undefined;
+    isContainer(parent) && Object.hasOwn(parent, key) ? parent[key] : undefined;
   const key = keys.pop();
   const parent = keys.reduce(child, root);
   if (key === undefined || !isObject(parent)) return false;
@@ -68,6 +75,13 @@ function revive(root: unknown, keys: string[]): boolean {
   else if (Number.isInteger(value)) parent[key] = BigInt(value as number);
   else return false;
   return true;
+}
+
+function isContainer(value: unknown): value is Record<string, unknown> {
+  return (
+    Array.isArray(value) ||
+    (isObject(value) && Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype) === null)
+  );
 }
 
 function keysOf(issue: SchemaIssue): string[] {

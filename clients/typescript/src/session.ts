@@ -1,5 +1,6 @@
 /** What a worker shares with its outbox, its renewals and its logs. */
 import type { ReportResults } from "./calls.js";
+import type { Contact } from "./contact.js";
 import type { Held } from "./held.js";
 
 export type Log = Pick<Console, "info" | "warn" | "error">;
@@ -7,6 +8,7 @@ export type Log = Pick<Console, "info" | "warn" | "error">;
 export interface Session {
   readonly id: string;
   readonly log: Log;
+  readonly contact: Contact;
   /** Every lease from its grant until its report is delivered. */
   readonly held: Set<Held>;
   /** Makes one attempt of at most `within` milliseconds. */

@@ -1,6 +1,8 @@
 /** A client's options, completed from the environment variables that the CLI reads. */
 import { readFileSync } from "node:fs";
 
+import { optionNames } from "./warnings.js";
+
 export interface ClientOptions {
   /** One URL or several, as an array or separated by commas. Default: PUNCTUAL_SERVER, then http://127.0.0.1:7070. */
   server?: string | string[];
@@ -20,7 +22,13 @@ export interface ClientOptions {
   followLeader?: boolean;
   /** Sends requests with this function instead of the built-in HTTP client, for example to use a proxy. `caFile` does not apply to it. */
   fetch?: typeof fetch;
+  /** Whether an integer that a number cannot hold is read as a bigint. With `false` it is rounded, as by `JSON.parse`. Default: true. */
+  bigint?: boolean;
 }
+
+export const CLIENT_OPTIONS = optionNames(
+  "server token tokenFile caFile timeout batch maxPendingBytes followLeader fetch bigint",
+);
 
 export function serversOf(options: ClientOptions): string[] {
   const server = options.server ?? (process.env["PUNCTUAL_SERVER"] || "http://127.0.0.1:7070");
@@ -38,10 +46,24 @@ export function originOf(text: string): string {
   return url.origin;
 }
 
-export function tokenOf(options: ClientOptions): string | undefined {
-  if (options.token !== undefined) return options.token.trim();
-  const file = options.tokenFile ?? process.env["PUNCTUAL_TOKEN_FILE"];
-  return file ? readToken("token file", file) : process.env["PUNCTUAL_TOKEN"]?.trim();
+/** The file that the token is read from, and read again after a 401. */
+export function tokenFileOf(options: ClientOptions): string | undefined {
+  return options.token === undefined
+    ? (options.tokenFile ?? process.env["PUNCTUAL_TOKEN_FILE"]) || undefined
+    : undefined;
+}
+
+/** The tokens to try, in order. PUNCTUAL_TOKEN stands in for a PUNCTUAL_TOKEN_FILE that is unusable or out of date. */
+export function tokensOf(options: ClientOptions): string[] {
+  const file = tokenFileOf(options);
+  const given = (options.token ?? (options.tokenFile ? undefined : process.env["PUNCTUAL_TOKEN"]))?.trim();
+  const tokens = given ? [given] : [];
+  try {
+    return file ? [readToken("token file", file), ...tokens] : tokens;
+  } catch (error) {
+    if (!given) throw error;
+    return tokens;
+  }
 }
 
 export function readToken(what: string, file: string): string {

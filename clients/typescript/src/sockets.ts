@@ -72,7 +72,8 @@ class Link {
     this.#timerAt = deadline;
     const ring = (): void => {
       this.#timerAt = 0;
-      this.watch(performance.now());
+      // Timers run before reads, so after a job has blocked the event loop, the response may be waiting already.
+      setImmediate(() => this.watch(performance.now()));
     };
     // While a request is in flight, its socket keeps the process alive.
     this.#timer = setTimeout(ring, Math.min(Math.ceil(deadline - now), TIMER_MS_MAX)).unref();

@@ -3,7 +3,7 @@ import type { NewToken } from "./calls.js";
 import { Connection, type Timing } from "./connection.js";
 import { notPunctual, refusal, Refused } from "./errors.js";
 import { encode } from "./json.js";
-import { readToken, tokenOf, type ClientOptions } from "./settings.js";
+import { readToken, tokensOf, type ClientOptions } from "./settings.js";
 import type { HttpRequest } from "./transport.js";
 
 const RETRY_MS = 10_000;
@@ -17,7 +17,7 @@ interface Token {
 /** A token that is given directly wins over PUNCTUAL_JWT_FILE, as in the CLI. */
 export function connectionFor(options: ClientOptions): Connection {
   const file = process.env["PUNCTUAL_JWT_FILE"];
-  return file && !tokenOf(options) ? new JwtConnection(options, file) : new Connection(options);
+  return file && tokensOf(options).length === 0 ? new JwtConnection(options, file) : new Connection(options);
 }
 
 class JwtConnection extends Connection {
@@ -28,6 +28,14 @@ class JwtConnection extends Connection {
   constructor(options: ClientOptions, file: string) {
     super(options);
     this.#file = file;
+  }
+
+  override get canRenewToken(): boolean {
+    return true;
+  }
+
+  protected override get secret(): string | undefined {
+    return this.#token?.secret;
   }
 
   override async send(request: HttpRequest, timing: Timing): Promise<unknown> {

@@ -1,12 +1,30 @@
 /** A task ties a name to its argument type, default options and handler. Middleware wraps its enqueues and runs. */
 import type { BatchHandle } from "./batch.js";
-import type { SubmitExecution } from "./calls.js";
+import type { Execution, ParentResult, SubmitExecution } from "./calls.js";
 import { MINIMAL, submissionPath, type Client } from "./client.js";
+import { refusal } from "./errors.js";
 import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
-import { submissionOf, withDefaults, type EnqueueOptions, type JobOptions } from "./options.js";
+import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
+import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { validate, type StandardSchema } from "./schema.js";
+import { Loss, type Split } from "./shapes.js";
+import { insertRow, type Transaction } from "./transaction.js";
+import {
+  asJson,
+  checkArguments,
+  isPlain,
+  keyOf,
+  splitArguments,
+  valueOf,
+  withArguments,
+  type Readers,
+} from "./values.js";
+import { reportUnknown, warnOnce } from "./warnings.js";
+
+/** The stored results of the parents whose `result` has been restored. */
+export const storedResults = new WeakMap<ParentResult, unknown>();
 
 /** One attempt of a task. `payload` holds the arguments before validation. */
 export interface TaskJob extends RunningJob<unknown> {
@@ -35,20 +53,31 @@ export interface TaskHost {
   readonly client: Client;
   readonly tenant: string;
   readonly middleware: readonly Middleware[];
+  readonly outboxTable?: string | undefined;
+}
+
+/** A call whose arguments and options have been copied and checked. */
+interface Call {
+  /** Without the payload. */
+  readonly submission: SubmitExecution;
+  readonly parts: Split;
+  readonly readers: Readers;
+  /** The caller did not choose `onConflict`, so only a job of the same task may stand in for this one. */
+  readonly needsSameTask: boolean;
 }
 
 export class Task<Args = void, Result = unknown> {
   /** The `kind` of its executions. */
   readonly name: string;
   readonly #host: TaskHost;
-  readonly #defaults: JobOptions;
+  readonly #defaults: TaskOptions;
   readonly #schema: StandardSchema | undefined;
   readonly #toHandle = (response: { execution_id: string }): JobHandle<Result> => this.handle(response.execution_id);
   /** The submission for the default options, without unset fields. */
   #template: SubmitExecution | undefined;
 
   /** Use `app.task`. */
-  constructor(host: TaskHost, name: string, defaults: JobOptions, schema: StandardSchema | undefined) {
+  constructor(host: TaskHost, name: string, defaults: TaskOptions, schema: StandardSchema | undefined) {
     this.name = name;
     this.#host = host;
     this.#defaults = defaults;
@@ -58,14 +87,22 @@ export class Task<Args = void, Result = unknown> {
   /** Resolves when the job is stored durably. Concurrent calls share requests, so `Promise.all` is the way to enqueue many. */
   enqueue(args: Args, options?: EnqueueOptions): Promise<JobHandle<Result>> {
     const payload = args ?? {};
-    const isPlain = !options && !this.#schema && this.#host.middleware.length === 0;
-    if (!isPlain || !this.#template || !isObject(payload) || Array.isArray(payload))
-      return this.#enqueue(payload, options);
     // The common case avoids async functions, whose promises cost more than the rest of the call.
     try {
-      const body = { ...this.#template };
-      body.payload = payload;
-      return this.#submit(body, MINIMAL);
+      if (!options && this.#template && this.#host.middleware.length === 0) {
+        const parts = this.#split(payload);
+        if (isPlain(parts)) {
+          const body = { ...this.#template };
+          body.payload = parts.json;
+          const { client, tenant } = this.#host;
+          return client
+            .call<Execution>("POST", submissionPath(tenant), { body, headers: MINIMAL })
+            .then(this.#toHandle);
+        }
+      }
+      reportUnknown("enqueue", options, ENQUEUE_OPTIONS);
+      const batch = options?.batch;
+      return this.#send(payload, options, (enqueueing, call) => this.#submit(enqueueing, call, batch));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -73,34 +110,33 @@ export class Task<Args = void, Result = unknown> {
 
   /** Returns the call without sending it, as a follow-up for `app.createBatch`. Middleware does not see it. */
   async prepare(args: Args, options: JobOptions = {}): Promise<SubmitExecution> {
-    await this.#check(args ?? {});
-    return inOwnQueue(submissionOf(this.name, args ?? {}, withDefaults(this.#defaults, options)));
+    reportUnknown("prepare", options, PREPARE_OPTIONS);
+    const { submission, parts, readers } = await this.#callOf(args ?? {}, options);
+    return inOwnQueue(withArguments(submission, parts, readers));
   }
 
-  #check(payload: unknown): Promise<unknown> | undefined {
-    if (!isObject(payload) || Array.isArray(payload))
-      throw new TypeError(`the arguments of task ${this.name} must be an object`);
-    // The worker validates what arrives as JSON, so that is checked here too.
-    return this.#schema && validate(this.name, this.#schema, decode(encode(payload)));
-  }
-
-  async #enqueue(payload: unknown, options: EnqueueOptions | undefined): Promise<JobHandle<Result>> {
-    const checking = this.#check(payload);
-    if (checking) await checking;
-    const enqueueing: Enqueueing = {
-      task: this.name,
-      submission: submissionOf(this.name, payload, options ? withDefaults(this.#defaults, options) : this.#defaults),
-      idempotencyKey: options?.idempotencyKey,
-      traceparent: options?.traceparent,
-    };
-    if (!options) this.#template ??= decode(encode({ ...enqueueing.submission, payload: {} })) as SubmitExecution;
-    const from = (index: number): Promise<JobHandle> => {
-      const middleware = this.#host.middleware[index];
-      if (!middleware && options?.batch) return this.#add(options.batch, enqueueing);
-      if (!middleware) return this.#submit(enqueueing.submission, headersOf(enqueueing));
-      return middleware.enqueue ? middleware.enqueue(enqueueing, () => from(index + 1)) : from(index + 1);
-    };
-    return (await from(0)) as JobHandle<Result>;
+  /**
+   * Enqueues the job if and when your PostgreSQL transaction commits. Returns the job's id, which exists once the relay has
+   * submitted it, and never if another job holds its unique key.
+   */
+  async addToOutbox(
+    transaction: Transaction,
+    args: Args,
+    options: Omit<EnqueueOptions, "idempotencyKey" | "batch"> = {},
+  ): Promise<string> {
+    const { idempotencyKey, batch } = options as EnqueueOptions;
+    if (batch)
+      throw new TypeError(
+        "the outbox cannot add a job to a batch, because the batch may be sealed before the row is relayed",
+      );
+    if (idempotencyKey !== undefined)
+      throw new TypeError("the outbox sets the idempotency key itself; use uniqueKey or id to avoid duplicates");
+    reportUnknown("addToOutbox", options, OUTBOX_OPTIONS);
+    const { tenant, outboxTable: table } = this.#host;
+    const handle = await this.#send(args ?? {}, options, async ({ submission, traceparent }) =>
+      this.handle(await insertRow(transaction, { table, tenant, body: submission, traceparent })),
+    );
+    return handle.id;
   }
 
   /** The handle of a job that was enqueued earlier, possibly by another process. */
@@ -108,17 +144,98 @@ export class Task<Args = void, Result = unknown> {
     return new JobHandle(this.#host.client, this.#host.tenant, id);
   }
 
-  #submit(body: SubmitExecution, headers: Record<string, string | undefined>): Promise<JobHandle<Result>> {
-    const { client, tenant } = this.#host;
-    const response = client.call<{ execution_id: string }>("POST", submissionPath(tenant), { body, headers });
-    return response.then(this.#toHandle);
+  #split(payload: unknown): Split {
+    this.#expectObject(payload);
+    return this.#defaults.values === "json" ? asJson(payload) : splitArguments(this.name, payload);
   }
 
-  async #add({ tenant, id, addedBy }: BatchHandle, enqueueing: Enqueueing): Promise<JobHandle<Result>> {
+  #expectObject(payload: unknown): void {
+    if (!isObject(payload) || Array.isArray(payload))
+      throw new TypeError(`the arguments of task ${this.name} must be an object`);
+  }
+
+  /** Reads the arguments and options before it returns, because the caller may change them afterwards. */
+  #callOf(payload: unknown, given: EnqueueOptions | undefined): Call | Promise<Call> {
+    const { values, keyLimit, concurrencyKey } = this.#defaults;
+    const options = given ? withDefaults(this.#defaults, given) : this.#defaults;
+    if (keyLimit !== undefined && options.concurrencyKey !== concurrencyKey) {
+      throw new TypeError(
+        `the keyLimit of task ${this.name} applies to the key "${concurrencyKey}" only; to limit every key, set max_leased_per_key on the queue`,
+      );
+    }
+    const submission = submissionOf(this.name, undefined, options);
+    const { uniqueByArgs, onConflict } = options;
+    const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed"): Call => {
+      if (uniqueByArgs)
+        submission.unique ??= { key: keyOf(this.name, parts), on_conflict: onConflict ?? "return_existing" };
+      return { submission, parts, readers: { areTyped, acceptJson }, needsSameTask: onConflict === undefined };
+    };
+    if (!this.#schema) return finish(this.#split(payload), false);
+    if (values === "json") {
+      const parts = this.#split(payload);
+      return validate(this.name, this.#schema, valueOf(parts)).then(() => finish(parts, true));
+    }
+    this.#expectObject(payload);
+    return checkArguments(this.name, this.#schema, payload).then(({ parts, acceptJson }) => {
+      if (acceptJson || values === "typed" || parts.loss === Loss.trivial) return finish(parts, acceptJson);
+      warnOnce(
+        `only TypeScript workers can claim some jobs of ${this.name}, because its schema needs more than JSON; confirm this with values: "typed"`,
+      );
+      return finish(parts, acceptJson, true);
+    });
+  }
+
+  /** Takes a call through the middleware to `deliver`. */
+  async #send(
+    payload: unknown,
+    options: EnqueueOptions | undefined,
+    deliver: (enqueueing: Enqueueing, call: Call) => Promise<JobHandle<Result>>,
+  ): Promise<JobHandle<Result>> {
+    const { idempotencyKey, traceparent } = options ?? {};
+    const checking = this.#callOf(payload, options);
+    const call = checking instanceof Promise ? await checking : checking;
+    const { submission, parts, readers } = call;
+    if (!options && !this.#schema && !submission.unique)
+      this.#template ??= decode(encode({ ...submission, payload: {} })) as SubmitExecution;
+    const enqueueing: Enqueueing = { task: this.name, submission, idempotencyKey, traceparent };
+    const wrappers = this.#host.middleware.filter((middleware) => middleware.enqueue);
+    // Middleware gets a copy of the arguments, which it may change.
+    if (wrappers.length > 0) submission.payload = valueOf(parts);
+    const from = async (index: number): Promise<JobHandle> => {
+      const middleware = wrappers[index];
+      if (middleware) return middleware.enqueue!(enqueueing, () => from(index + 1));
+      const { payload: changed } = enqueueing.submission;
+      const latest =
+        index === 0 ? parts : this.#defaults.values === "json" ? asJson(changed) : splitArguments(this.name, changed);
+      return deliver({ ...enqueueing, submission: withArguments(enqueueing.submission, latest, readers) }, call);
+    };
+    return (await from(0)) as JobHandle<Result>;
+  }
+
+  async #submit(
+    enqueueing: Enqueueing,
+    { needsSameTask }: Call,
+    batch: BatchHandle | undefined,
+  ): Promise<JobHandle<Result>> {
     const { client } = this.#host;
-    const path = `${submissionPath(tenant)}?${new URLSearchParams({ batch: id, ...(addedBy && { added_by: addedBy }) })}`;
-    const parts = { body: inOwnQueue(enqueueing.submission), headers: headersOf(enqueueing) };
-    return new JobHandle(client, tenant, (await client.call<{ execution_id: string }>("POST", path, parts)).execution_id);
+    const tenant = batch?.tenant ?? this.#host.tenant;
+    const search = batch
+      ? `?${new URLSearchParams({ batch: batch.id, ...(batch.addedBy && { added_by: batch.addedBy }) })}`
+      : "";
+    const body = batch ? inOwnQueue(enqueueing.submission) : enqueueing.submission;
+    const key = needsSameTask ? body.unique?.key : undefined;
+    const headers = headersOf(enqueueing, key === undefined);
+    const { execution_id: id, kind } = await client.call<Execution>("POST", submissionPath(tenant) + search, {
+      body,
+      headers,
+    });
+    if (key === undefined || kind === undefined || kind === body.kind) return new JobHandle(client, tenant, id);
+    const detail =
+      `${body.kind} was not enqueued, because job ${id} of the task ${kind} holds the unique key "${key}"; ` +
+      "put the task's name into the key, or set onConflict to share the key on purpose";
+    const error = refusal(409, "unique_key_held", detail);
+    error.problem.blocker = id;
+    throw error;
   }
 }
 
@@ -127,7 +244,7 @@ export class PeriodicTask<Result = unknown> extends Task<void, Result> {
   readonly scheduleId: string;
 
   /** Use `app.periodic`. */
-  constructor(host: TaskHost, name: string, defaults: JobOptions, scheduleId: string) {
+  constructor(host: TaskHost, name: string, defaults: TaskOptions, scheduleId: string) {
     super(host, name, defaults, undefined);
     this.scheduleId = scheduleId;
   }
@@ -135,13 +252,17 @@ export class PeriodicTask<Result = unknown> extends Task<void, Result> {
   /** This task's result, for a job that ran after it. Throws `ResultUnavailable` if the job did not get one. */
   parentResult(job: TaskJob): Result {
     const parent = job.parents?.find((one) => one.schedule_id === this.scheduleId);
-    if (!parent) throw new ResultUnavailable(`job ${job.execution_id} did not run after the periodic task ${this.name}`);
+    if (!parent)
+      throw new ResultUnavailable(`job ${job.execution_id} did not run after the periodic task ${this.name}`);
     const name = `${this.name} ${parent.execution_id}`;
     if (parent.state !== "succeeded")
       throw new ResultUnavailable(`${name} has no result, because it is ${parent.state ?? "no longer in history"}`);
+    if ("expired" in parent && parent.expired) throw new ResultUnavailable(`${name} is no longer in history`);
     if (parent.truncated)
-      throw new ResultUnavailable(`the results of the parents are too large together; get ${name} with handle(id).result()`);
-    return resultOf(name, parent.result) as Result;
+      throw new ResultUnavailable(
+        `the results of the parents are too large together; get ${name} with handle(id).result()`,
+      );
+    return resultOf(name, storedResults.get(parent) ?? parent.result) as Result;
   }
 }
 
@@ -150,8 +271,11 @@ function inOwnQueue(submission: SubmitExecution): SubmitExecution {
   return { ...submission, queue: submission.queue ?? "default" };
 }
 
-function headersOf({ idempotencyKey, traceparent }: Enqueueing): Record<string, string | undefined> {
-  return idempotencyKey || traceparent
-    ? { prefer: "return=minimal", "idempotency-key": idempotencyKey, traceparent }
+function headersOf(
+  { idempotencyKey, traceparent }: Enqueueing,
+  isMinimal: boolean,
+): Record<string, string | undefined> {
+  return idempotencyKey || traceparent || !isMinimal
+    ? { ...(isMinimal && MINIMAL), "idempotency-key": idempotencyKey, traceparent }
     : MINIMAL;
 }

@@ -1,18 +1,35 @@
 /** Test support without a server: records what an app enqueues, runs it inline, and builds jobs for calling a handler directly. */
-import type { App } from "./app.js";
+import { isDeepStrictEqual } from "node:util";
+
+import { packers, type App } from "./app.js";
 import { WAITING } from "./batch.js";
-import type { Batch, CancelResult, Execution, ExecutionState, ParentResult, SubmitExecution } from "./calls.js";
+import type {
+  Batch,
+  CancelResult,
+  CreateBatch,
+  Execution,
+  ExecutionState,
+  ParentResult,
+  SubmitExecution,
+} from "./calls.js";
 import { Client, type RequestParts } from "./client.js";
 import { PunctualError, refusal } from "./errors.js";
 import { FakeBatch } from "./fake-batch.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
+import { checkSubmission } from "./limits.js";
 import { lineOf } from "./output.js";
 import type { PeriodicTask, Task, TaskJob } from "./task.js";
+import { argumentsOf, packResult, unpackResult } from "./values.js";
+import { optionNames, reportUnknown, warnOnce } from "./warnings.js";
 
 const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
 const BATCH_ROUTE = /^\/v1\/tenants\/([^/]+)\/batches(?:\/([^/:]+)(?::(seal|cancel|retry))?)?$/;
 const RUNS_MAX = 10_000;
+const FAKE_OPTIONS = optionNames("inline");
+
+/** The results of recorded jobs, as a server would store them. */
+const results = new WeakMap<RecordedJob, unknown>();
 
 /** A job with plausible values for every field that is not given. `setProgress` writes to `progress`, and `log` to `logged`. */
 export function makeJob<Payload = unknown>(
@@ -31,7 +48,10 @@ export function makeJob<Payload = unknown>(
     },
     ...{ previous_error: null, progress: null, traceparent: null },
     signal: new AbortController().signal,
-    setProgress: (progress) => void (job.progress = checkedProgress(progress)),
+    setProgress: (progress) => {
+      job.progress =
+        checkedProgress(progress, (problem) => warnOnce(`progress was dropped: ${problem}`)) ?? job.progress;
+    },
     logged: "",
     log: (...values) => void (job.logged += lineOf(values)),
     ...fields,
@@ -46,7 +66,7 @@ export function makeParent<Result>(
   result: Result,
   state: ExecutionState = "succeeded",
 ): ParentResult {
-  const run = { execution_id: `test-${task.name}`, state, result: storedResult(result).value ?? null };
+  const run = { execution_id: `test-${task.name}`, state, result: storedResult(result, packResult).value ?? null };
   return { schedule_id: task.scheduleId, ...run, truncated: false };
 }
 
@@ -55,7 +75,7 @@ export interface RecordedJob<Args = unknown> {
   readonly id: string;
   readonly tenant: string;
   readonly task: string;
-  /** The payload after a round trip through JSON. */
+  /** The arguments as a worker gets them, before its schema. */
   readonly args: Args;
   /** The request body, with `queue`, `delay` and the other options. */
   readonly submission: SubmitExecution;
@@ -77,8 +97,8 @@ export interface FakeOptions {
 }
 
 /**
- * A client that stores submissions and batches in memory. It also gets and cancels them, and honours unique and idempotency keys by
- * returning the existing job. It does not apply the server's other validation, and any other request throws.
+ * A client that stores submissions and batches in memory. It also gets and cancels them, and honours unique and idempotency keys.
+ * It rejects a submission that every server would reject. Any other request throws.
  */
 export class FakeClient extends Client {
   /** In the order of submission. */
@@ -90,10 +110,11 @@ export class FakeClient extends Client {
   #count = 0;
 
   /** With an app, the client can run the recorded jobs. */
-  constructor(app?: App, { inline = false }: FakeOptions = {}) {
+  constructor(app?: App, options: FakeOptions = {}) {
     super({ server: "http://fake.invalid", token: "" });
     this.#app = app;
-    this.#isInline = inline;
+    reportUnknown("the fake client", options, FAKE_OPTIONS);
+    this.#isInline = options.inline ?? false;
   }
 
   /** The recorded jobs of one task. */
@@ -140,13 +161,18 @@ export class FakeClient extends Client {
   async #callBatch([, tenant = "", given, action]: string[], { body = {}, headers }: RequestParts): Promise<Batch> {
     const id = given ?? `batch-${this.#batches.size + 1}`;
     const submit = (body: SubmitExecution): RecordedJob => this.#record(decodeURIComponent(tenant), { body });
-    if (!given) this.#batches.set(id, new FakeBatch(id, body as object, submit));
+    if (!given) {
+      const { on_success, on_failure, on_end } = body as CreateBatch;
+      for (const followUp of [on_success, on_failure, on_end]) if (followUp) checkSubmission(followUp);
+      this.#batches.set(id, new FakeBatch(id, body as object, submit));
+    }
     const batch = this.#batch(id);
     batch.steer(action);
     batch.submitFollowUps();
     if (this.#isInline) await this.runAll();
     if (headers === WAITING) {
-      if (batch.view().state === "open") throw new PunctualError(`batch ${id} would never end; call seal() before wait()`);
+      if (batch.view().state === "open")
+        throw new PunctualError(`batch ${id} would never end; call seal() before wait()`);
       for (const job of waiting(batch.members)) await this.#run(job);
     }
     return batch.view();
@@ -160,26 +186,17 @@ export class FakeClient extends Client {
 
   #record(tenant: string, { body, headers }: RequestParts, batch?: FakeBatch): RecordedJob {
     const submission = decode(encode(body)) as SubmitExecution;
-    const { unique } = submission;
     const idempotencyKey = headers?.["idempotency-key"] ?? headers?.["Idempotency-Key"];
-    const jobs = this.jobs.filter((job) => job.tenant === tenant);
-    const repeated = idempotencyKey && jobs.find((job) => job.idempotencyKey === idempotencyKey);
-    if (repeated) return repeated;
-    const holder = unique && jobs.find((job) => job.submission.unique?.key === unique.key && isOpen(job));
-    if (holder) {
-      const policy = unique.on_conflict ?? "reject";
-      if (policy === "reject")
-        throw refusal(409, "unique_key_held", `the job ${holder.id} holds the unique key ${unique.key}`);
-      if (policy === "replace") cancelled(holder);
-      else if (policy !== "buffer_one" || holder.state === "ready") return holder;
-    }
+    checkSubmission(submission, idempotencyKey);
+    const existing = this.#resolveConflicts(tenant, submission, idempotencyKey, batch);
+    if (existing) return existing;
     const id = submission.execution_id ?? `test-${++this.#count}`;
     const traceparent = headers?.["traceparent"];
     const job: RecordedJob = {
       id,
       tenant,
       task: submission.kind ?? "",
-      args: submission.payload,
+      args: argumentsOf(decode(encode(submission.payload)) ?? submission.payload, submission.labels),
       submission,
       idempotencyKey,
       traceparent,
@@ -191,6 +208,34 @@ export class FakeClient extends Client {
     return job;
   }
 
+  /** Returns the job that stands in for the submission, if there is one. */
+  #resolveConflicts(
+    tenant: string,
+    submission: SubmitExecution,
+    key: string | undefined,
+    batch?: FakeBatch,
+  ): RecordedJob | undefined {
+    const { unique, after, execution_id } = submission;
+    const jobs = this.jobs.filter((job) => job.tenant === tenant);
+    const repeated = key && jobs.find((job) => job.idempotencyKey === key);
+    if (repeated && !isDeepStrictEqual(repeated.submission, submission))
+      throw refusal(422, "idempotency_conflict", `the idempotency key ${key} was used for a different request`);
+    if (repeated) return repeated;
+    const namesake = jobs.find((job) => job.id === execution_id);
+    if (namesake && !isDeepStrictEqual(namesake.submission, submission))
+      throw refusal(409, "id_conflict", `a different job with the id ${execution_id} was recorded`);
+    const missing = after?.find((id) => !jobs.some((job) => job.id === id));
+    if (missing) throw refusal(422, "dependency_not_found", `no job with the id ${missing} was recorded`);
+    const holders = unique ? jobs.filter((job) => job.submission.unique?.key === unique.key && isOpen(job)) : [];
+    const policy = namesake ? "return_existing" : (unique?.on_conflict ?? "reject");
+    const holder = namesake ?? (policy === "buffer_one" ? holders.find((job) => job.state === "ready") : holders[0]);
+    if (!holder) return undefined;
+    if (policy === "replace" && holder.state === "ready") return void cancelled(holder);
+    if (policy === "reject" || policy === "replace" || (batch && holder.batchId !== batch.id))
+      throw refusal(409, "unique_key_held", `the job ${holder.id} holds the unique key ${unique?.key ?? execution_id}`);
+    return holder;
+  }
+
   async #runOrThrow(job: RecordedJob): Promise<void> {
     await this.#run(job);
     if (job.state !== "succeeded") throw job.error;
@@ -200,7 +245,10 @@ export class FakeClient extends Client {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
     if (job.state === "ready") {
       const run = execute(this.#app, job, this.#linksOf(job));
-      this.#runs.set(job, run.then(() => this.#batches.get(job.batchId ?? "")?.submitFollowUps()));
+      this.#runs.set(
+        job,
+        run.then(() => this.#batches.get(job.batchId ?? "")?.submitFollowUps()),
+      );
     }
     return this.#runs.get(job) ?? Promise.resolve();
   }
@@ -210,7 +258,13 @@ export class FakeClient extends Client {
     const followed = [...this.#batches.values()].find((batch) => [...batch.followUps.values()].includes(job));
     const parents = job.submission.after
       ?.flatMap((id) => this.jobs.filter((other) => other.id === id))
-      .map(({ id, state, result = null }) => ({ schedule_id: null, execution_id: id, state, result, truncated: false }));
+      .map((parent) => ({
+        schedule_id: null,
+        execution_id: parent.id,
+        state: parent.state,
+        result: storedResultOf(parent),
+        truncated: false,
+      }));
     return { batch_id: job.batchId, batch: followed?.view(), parents };
   }
 }
@@ -235,15 +289,31 @@ async function execute(app: App, job: RecordedJob, links: Partial<TaskJob>): Pro
   job.state = "leased";
   const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
   const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
-  const attempt = makeJob({ ...fields, ...options, ...links, payload: structuredClone(job.args) });
+  const attempt = makeJob({ ...fields, ...options, ...links, payload: decode(encode(job.submission.payload)) });
   try {
-    job.result = storedResult(await app.execute(attempt)).value ?? null;
+    const stored =
+      storedResult(await app.execute(attempt), (result) => packers.get(app)!(job.task, result)).value ?? null;
+    results.set(job, stored);
+    job.result = restoredOrStored(stored);
     job.state = "succeeded";
   } catch (error) {
     job.error = error;
     job.state = "dead_lettered";
   }
   job.logged = attempt.logged;
+}
+
+function restoredOrStored(stored: unknown): unknown {
+  try {
+    return unpackResult(stored);
+  } catch {
+    return stored;
+  }
+}
+
+/** A test may also set the `result` of a job that it does not run. */
+function storedResultOf(job: RecordedJob): unknown {
+  return results.has(job) ? results.get(job) : (storedResult(job.result, packResult).value ?? null);
 }
 
 function isOpen(job: RecordedJob): boolean {
@@ -258,9 +328,9 @@ function cancelled(job: RecordedJob): CancelResult {
 
 /** Only the fields that a fake can know. */
 function executionOf(job: RecordedJob): Partial<Omit<Execution, "attempts">> & { attempts: unknown[] } {
-  const { id, tenant, task, args, state, submission, result = null } = job;
+  const { id, tenant, task, state, submission } = job;
   return {
-    ...{ execution_id: id, tenant, kind: task, payload: args, state, result },
+    ...{ execution_id: id, tenant, kind: task, payload: submission.payload, state, result: storedResultOf(job) },
     ...{ queue: submission.queue ?? "default", labels: submission.labels ?? {} },
     finished_at: isOpen(job) ? null : new Date().toISOString(),
     attempts: state === "dead_lettered" ? [{ attempt: 1, error: storedError(job.error) }] : [],

@@ -21,11 +21,15 @@ export interface HttpResponse {
 export type Transport = (origin: string, request: HttpRequest, timeout: number) => Promise<HttpResponse>;
 
 export function transportFor(custom: typeof fetch | undefined, authorities: string | undefined): Transport {
-  if (custom) return fetchTransport(custom);
+  if (usesSockets(custom, authorities)) return socketTransport(authorities);
+  return fetchTransport(custom ?? ((...request) => fetch(...request)));
+}
+
+export function usesSockets(custom: unknown, authorities: string | undefined): boolean {
   const { node, bun, deno } = process.versions;
   const isNode = node && !bun && !deno && !("WebSocketPair" in globalThis); // Cloudflare Workers also report a Node.js version.
   // Standard `fetch` has no option for certificate authorities.
-  return isNode || authorities ? socketTransport(authorities) : fetchTransport((...request) => fetch(...request));
+  return !custom && Boolean(isNode || authorities);
 }
 
 function socketTransport(authorities: string | undefined): Transport {

@@ -1,15 +1,21 @@
 /**
  * The worker: claims leases, runs a handler for each, renews them, reports the outcomes, and drains.
  *
- * A handler that blocks the event loop also blocks renewals, so CPU-bound work belongs in a worker thread.
+ * Invariant: no job starts while the worker may hold a lease that cannot wait for a slot, so a job that crashes the process
+ * costs no prefetched job its last attempt. The worker prefetches only when no job waits, and returns such leases first.
  */
 import { randomBytes, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
+import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import type { Claim, ClaimResult, ReportItem } from "./calls.js";
-import { Client } from "./client.js";
+import { Client, connections } from "./client.js";
+import type { Endpoint } from "./connection.js";
+import { Contact } from "./contact.js";
 import { Refused, Unavailable } from "./errors.js";
+import { serveHealth } from "./health.js";
 import { Held } from "./held.js";
 import {
   checkedProgress,
@@ -24,13 +30,20 @@ import {
 } from "./job.js";
 import { Logs, logsOf } from "./logs.js";
 import { Outbox } from "./outbox.js";
-import { HOLD_MS, Prefetch } from "./prefetch.js";
+import { HOLD_MS, mayWait, Prefetch } from "./prefetch.js";
 import { Renewals } from "./renewals.js";
 import { Alarm, type Log, type Session } from "./session.js";
+import { optionNames, reportUnknown } from "./warnings.js";
+import { Watchdog } from "./watchdog.js";
 
 const CLAIM_LEASES_MAX = 1_000;
 /** How long a draining worker waits for a claim that is in flight. */
 const LAST_CLAIM_MS = 2_000;
+/** How long jobs are started before timers and sockets get a turn. */
+const TURN_MS = 20;
+/** After jobs have blocked the event loop for `BLOCKED_MS`, the next one waits up to `CATCH_UP_MS` for a renewal. */
+const BLOCKED_MS = 100;
+const CATCH_UP_MS = 1_000;
 const STOPPED = "the worker was stopped";
 
 export interface WorkerOptions {
@@ -56,14 +69,33 @@ export interface WorkerOptions {
   handleSignals?: boolean;
   /** Receives job failures and connection problems. Default: the console. */
   log?: Pick<Console, "info" | "warn" | "error">;
+  /** host:port on which to serve `GET /healthz` and `GET /readyz`. Default: PUNCTUAL_HEALTH_LISTEN, then none. */
+  healthListen?: string;
 }
+
+export const WORKER_OPTIONS = optionNames(
+  "queues rotateQueues client slots prefetch lease kinds labels stopGrace handleSignals log healthListen",
+);
 
 export interface SignalSource {
   readonly signal: AbortSignal;
+  /** In milliseconds. */
+  readonly timeLimit: number;
 }
 
-/** Handlers that ask for the signal only when they need it. The key is the `Handler` that stands for one. */
-export const lazyHandlers = new WeakMap<RunningHandler, (job: RunningJob, source: SignalSource) => unknown>();
+/** How an app runs its tasks on a worker. */
+interface Extension {
+  /** Asks for the signal only when the job needs it. */
+  invoke(job: RunningJob, source: SignalSource): unknown;
+  /** Gives the stored form of a result. */
+  pack?(kind: string, result: unknown): unknown;
+  /** Awaited before the first claim. The signal is aborted when the worker drains. */
+  prepare?: ((signal: AbortSignal) => Promise<void>) | undefined;
+  onDrain?(): void;
+}
+
+/** The key is the `Handler` that stands for the extension. */
+export const extensions = new WeakMap<RunningHandler, Extension>();
 
 /** A claim without a response is repeated with the same id and queues, which returns the leases that it was granted. */
 type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
@@ -71,8 +103,8 @@ type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
 /** Runs a handler for the jobs of some queues. */
 export class Worker {
   /** Unique per process start. */
-  readonly id = `${hostname().slice(0, 60)}-${process.pid}-${randomBytes(4).toString("hex")}`;
-  readonly #invoke: (job: RunningJob, held: Held) => unknown;
+  readonly id = `${hostname().slice(0, 60)}-${process.pid}-${randomBytes(4).toString("hex")}${bootSuffix()}`;
+  readonly #extension: Extension;
   readonly #options: WorkerOptions;
   readonly #client: Client;
   readonly #log: Log;
@@ -82,17 +114,25 @@ export class Worker {
   readonly #prefetch: Prefetch;
   readonly #outbox: Outbox;
   readonly #renewals: Renewals;
+  readonly #watchdog: Watchdog;
+  readonly #contact: Contact;
   readonly #logs: Logs;
   readonly #alarm = new Alarm(() => this.#changed());
+  readonly #onError = (error: unknown): void => this.#crash(error);
   readonly #over = new AbortController();
-  readonly #unanswered: ClaimIdentity[] = [];
+  readonly #draining = new AbortController();
+  #unanswered: ClaimIdentity | undefined;
   #queues: string[];
   /** Leases whose jobs have not started, oldest first. */
   #waiting: Held[] = [];
+  /** Leases that could not wait for a slot, and whose release is on its way. */
+  #returning: Held[] = [];
   #running = 0;
-  #claims = 0;
-  /** Leases that the claims in flight ask for. */
-  #asked = 0;
+  #isClaiming = false;
+  /** When the event loop is last known to have had a turn. */
+  #turnAt = 0;
+  /** Jobs are being started, or wait for the next turn of the event loop. */
+  #isStarting = false;
   /** The server holds a claim until work arrives, so reports cannot wait for the next claim. */
   #isPolling = false;
   #hasBacklog = false;
@@ -105,6 +145,7 @@ export class Worker {
   #result: Promise<void> | undefined;
 
   constructor(options: WorkerOptions, handler: RunningHandler) {
+    reportUnknown("Worker", options, WORKER_OPTIONS);
     this.#slots = Math.floor(options.slots ?? 1);
     this.#lease = Math.round(options.lease ?? 30_000);
     if (!(this.#slots >= 1)) throw new RangeError(`slots must be 1 or more, not ${options.slots}`);
@@ -113,11 +154,13 @@ export class Worker {
     if (!(Number.isInteger(options.prefetch ?? 0) && (options.prefetch ?? 0) >= 0))
       throw new RangeError("prefetch must be an integer, 0 or more");
     this.#options = { ...options };
-    this.#invoke = lazyHandlers.get(handler) ?? ((job, held) => handler(job, held.signal));
+    this.#extension = extensions.get(handler) ?? { invoke: (job, held) => handler(job, held.signal) };
     this.#client = options.client ?? new Client();
     this.#queues = typeof options.queues === "string" ? [options.queues] : options.queues;
     this.#log = options.log ?? console;
     this.#prefetch = new Prefetch(this.#slots, options.prefetch);
+    const connection = connections.get(this.#client);
+    this.#contact = new Contact(connection?.canRenewToken ?? false);
     const session: Session = {
       id: this.id,
       log: this.#log,
@@ -125,12 +168,17 @@ export class Worker {
       post: (path, body, within) => this.#client.call("POST", path, { body, signal: this.#over.signal }, within),
       changed: () => this.#changed(),
       drain: () => this.drain(),
+      contact: this.#contact,
       crash: (error) => this.#crash(error),
     };
     // Each request in flight listens to the signal.
     setMaxListeners(0, this.#over.signal);
     this.#outbox = new Outbox(session);
-    this.#renewals = new Renewals(session);
+    // The watchdog sends its own requests, which would bypass a subclass's `call`.
+    const endpoint = (): Endpoint | undefined =>
+      this.#client.call === Client.prototype.call ? connection?.endpoint : undefined;
+    this.#watchdog = new Watchdog(session, endpoint, this.#lease, this.#slots);
+    this.#renewals = new Renewals(session, this.#watchdog);
     this.#logs = new Logs(session);
   }
 
@@ -144,7 +192,10 @@ export class Worker {
 
   /** Stops claiming. `run` returns when the running jobs are done. */
   drain(): void {
+    if (this.#isDraining) return;
     this.#isDraining = true;
+    this.#draining.abort();
+    this.#extension.onDrain?.();
     this.#changed();
   }
 
@@ -155,9 +206,16 @@ export class Worker {
   }
 
   async #work(): Promise<void> {
-    const onSignal = (): void => (this.#isDraining ? this.stop() : this.drain());
+    // Counted, because the program's own handler or an operator may have started the drain before the first signal.
+    let signals = 0;
+    const onSignal = (): void => (++signals > 1 ? this.stop() : this.drain());
+    const address = this.#options.healthListen ?? process.env["PUNCTUAL_HEALTH_LISTEN"];
+    let closeHealth: (() => void) | undefined;
     if (this.#options.handleSignals ?? true) process.on("SIGTERM", onSignal).on("SIGINT", onSignal);
     try {
+      if (address)
+        closeHealth = await serveHealth(address, () => (this.#isDraining ? "draining" : this.#contact.problem));
+      if (this.#extension.prepare) await this.#extension.prepare(this.#draining.signal);
       await new Promise<void>((resolve, reject) => {
         this.#run = { resolve, reject };
         this.#changed();
@@ -165,6 +223,7 @@ export class Worker {
       await this.#tell("DELETE", "");
     } finally {
       process.off("SIGTERM", onSignal).off("SIGINT", onSignal);
+      closeHealth?.();
     }
     if (this.#refusal) throw this.#refusal;
   }
@@ -201,68 +260,65 @@ export class Worker {
     process.nextTick(() => {
       this.#isScheduled = false;
       try {
-        if (!this.#over.signal.aborted) this.#step(performance.now());
+        if (!this.#over.signal.aborted) this.#step();
       } catch (error) {
         this.#crash(error);
       }
     });
   }
 
-  #step(now: number): void {
+  #step(): void {
+    this.#renewals.collect();
+    this.#startJobs();
+    const now = performance.now();
     if (this.#isDraining && this.#lastClaimUntil === Infinity) {
       this.#lastClaimUntil = now + LAST_CLAIM_MS;
       // Ends a waiting claim, so that nothing is granted to a worker that is gone.
-      if (this.#claims > 0) this.#tell("POST", ":drain").catch((error: unknown) => this.#crash(error));
+      if (this.#isClaiming) this.#tell("POST", ":drain").catch((error: unknown) => this.#crash(error));
     }
-    this.#startJobs(now);
+    if (this.#waiting.length > 0) this.#waiting = this.#waiting.filter((held) => !this.#discard(held, now));
     const oldest = this.#waiting.find((held) => held.isPrefetched);
     if (oldest) this.#alarm.set(oldest.receivedAt + HOLD_MS);
     if (now < this.#outbox.retryAt) {
       this.#alarm.set(this.#outbox.retryAt);
     } else {
-      while (!this.#isDraining && this.#startClaim(now));
+      if (!this.#isDraining) this.#startClaim(now);
       // The reports wait only for a claim that is sure to come soon.
-      const isClaimNear = !this.#isDraining && !this.#isPolling && !this.#outbox.isFull && (this.#claims > 0 || oldest);
+      const isUrgent = this.#isDraining || this.#outbox.isFull || this.#returning.length > 0;
+      const isClaimNear = !isUrgent && !this.#isPolling && (this.#isClaiming || oldest);
       if (!isClaimNear) this.#outbox.send();
     }
     if (!this.#isDraining || this.#held.size > 0) return;
-    if (this.#claims > 0 && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
+    if (this.#isClaiming && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
     this.#end();
     this.#run?.resolve();
   }
 
   /** Starts a claim if there is room for more jobs. */
-  #startClaim(now: number): boolean {
+  #startClaim(now: number): void {
+    if (this.#isClaiming || this.#outbox.isFull || this.#waiting.length > 0) return;
     const prefetch = this.#hasBacklog ? this.#prefetch.count : 0;
-    // With two claims in flight, the server fills one while the worker runs the jobs of the other.
-    const claimsMax = prefetch >= this.#slots && !this.#isPolling ? 2 : 1;
-    if (this.#claims >= claimsMax || this.#outbox.isFull) return false;
-    const share = Math.ceil((this.#slots + prefetch) / claimsMax);
-    const room = this.#slots + prefetch - this.#running - this.#waiting.length - this.#asked;
-    // While the slots have work in reserve, a few large claims cost less than many small ones.
-    const hasReserve = this.#claims > 0 || (prefetch > 0 && this.#waiting.length > 0);
-    if (room < (hasReserve ? share / 2 : 1) && this.#unanswered.length === 0) return false;
-    if (now < this.#pollAt) {
-      this.#alarm.set(this.#pollAt);
-      return false;
-    }
+    const room = this.#slots + prefetch - this.#running;
+    if (room < 1 && !this.#unanswered) return;
+    if (now < this.#pollAt) return this.#alarm.set(this.#pollAt);
     const reports = this.#outbox.takeForClaim();
-    // A claim waits only for free slots, because the jobs that arrive later may be slow. It also delays its reports' results.
-    const waits = prefetch === 0 && reports.length === 0 && room > 0;
-    const max = Math.max(Math.min(room, share, CLAIM_LEASES_MAX), 1);
+    // A claim waits only for free slots, because the jobs that arrive later may be slow. It also delays its reports' results,
+    // and the news that the server is reachable.
+    const waits = prefetch === 0 && reports.length === 0 && room > 0 && !this.#contact.problem;
+    const max = Math.max(Math.min(room, CLAIM_LEASES_MAX), 1);
     this.#claim(max, waits, reports).catch((error: unknown) => this.#crash(error));
-    return true;
   }
 
   #nextIdentity(): ClaimIdentity {
     const queues = this.#queues;
     if (this.#options.rotateQueues) this.#queues = [...queues.slice(1), ...queues.slice(0, 1)];
-    return { request_id: `${this.id.slice(-8)}-${randomUUID()}`, queues };
+    return { request_id: `${this.id.slice(-17)}-${randomUUID()}`, queues };
   }
 
   async #claim(max: number, waits: boolean, reported: Held[]): Promise<void> {
     const { kinds, labels } = this.#options;
-    const identity = this.#unanswered.pop() ?? this.#nextIdentity();
+    const identity = this.#unanswered ?? this.#nextIdentity();
+    this.#unanswered = undefined;
     const wait_ms = waits ? Math.floor(Math.min(20_000, this.#lease / 3)) : 0;
     const reports = reported.length > 0 ? reported.map((held) => held.report!) : undefined;
     const body: Claim = {
@@ -276,8 +332,7 @@ export class Worker {
       reports,
       logs: logsOf(reported),
     };
-    this.#claims += 1;
-    this.#asked += max;
+    this.#isClaiming = true;
     this.#isPolling = waits;
     const sentAt = performance.now();
     try {
@@ -288,6 +343,7 @@ export class Worker {
         5_000,
       );
       if (this.#over.signal.aborted) return;
+      this.#contact.succeeded();
       this.#outbox.delivered(reported, response.reports);
       this.#hasBacklog = response.leases.length >= Math.min(max, this.#slots);
       if (waits) this.#pollAt = performance.now() + response.poll_after_ms;
@@ -295,15 +351,16 @@ export class Worker {
       this.#receive(response, sentAt);
     } catch (error) {
       if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
-      this.#unanswered.push(identity);
-      if (error instanceof Unavailable || reports) return this.#outbox.failed("claim", reported, error);
+      this.#unanswered = identity;
+      this.#contact.failed(error);
+      if (error instanceof Unavailable || reports || this.#contact.isTemporary(error))
+        return this.#outbox.failed("claim", reported, error);
       this.#log.error(`the worker stops because the server rejected its request for jobs: ${error}`);
       this.#refusal = error;
       this.drain();
     } finally {
-      this.#claims -= 1;
-      this.#asked -= max;
-      if (waits) this.#isPolling = false;
+      this.#isClaiming = false;
+      this.#isPolling = false;
       this.#changed();
     }
   }
@@ -316,27 +373,47 @@ export class Worker {
       held.isPrefetched = this.#running + this.#waiting.length >= this.#slots;
       held.acceptsOutput = accepts_logs === true;
       this.#held.add(held);
-      this.#waiting.push(held);
-      this.#prefetch.claimed(held);
       this.#renewals.watch(held);
-    }
-  }
-
-  /** Starts waiting jobs in the free slots, and gives up those that must not start. */
-  #startJobs(now: number): void {
-    if (this.#waiting.length === 0) return;
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const held of waiting) {
-      if (this.#discard(held, now)) continue;
-      if (held.isConfirmed && this.#running < this.#slots) {
-        this.#startSlot(held);
+      if (held.isPrefetched && !mayWait(held)) {
+        this.#returning.push(held);
+        this.#release(held, "the job was prefetched, but it cannot wait for a worker slot");
       } else {
-        // Another job may have taken its slot while it waited for confirmation.
-        held.isPrefetched ||= held.isConfirmed;
         this.#waiting.push(held);
       }
     }
+    // These all have a free slot, but the first to start could block or crash the process.
+    if (this.#waiting.some((held) => held.isLastAttempt))
+      this.#waiting.sort((a, b) => Number(b.isLastAttempt) - Number(a.isLastAttempt));
+    this.#watchdog.publish();
+  }
+
+  /** Starts waiting jobs in the free slots. */
+  #startJobs(): void {
+    if (this.#isStarting) return;
+    if (this.#returning.length > 0) {
+      this.#returning = this.#returning.filter((held) => this.#held.has(held));
+      if (this.#returning.length > 0 && !this.#outbox.isFailing) return;
+    }
+    this.#isStarting = true;
+    while (this.#running < this.#slots && this.#waiting[0]?.isConfirmed && !this.#over.signal.aborted) {
+      const now = performance.now();
+      if (now - this.#turnAt > TURN_MS) return void this.#startAfterTurn(now - this.#turnAt).catch(this.#onError);
+      const held = this.#waiting.shift()!;
+      if (!this.#discard(held, now)) this.#runJob(held, now).catch(this.#onError);
+    }
+    this.#isStarting = false;
+  }
+
+  /** Jobs that block would otherwise add up to one long block, without renewals, reports or signals. */
+  async #startAfterTurn(sinceTurn: number): Promise<void> {
+    await nextTurn();
+    if (this.#over.signal.aborted) return;
+    const renewing = sinceTurn > BLOCKED_MS && this.#renewals.catchUp();
+    if (renewing) await Promise.race([renewing, sleep(CATCH_UP_MS, undefined, { ref: false })]);
+    this.#turnAt = performance.now();
+    this.#isStarting = false;
+    this.#startJobs();
+    this.#changed();
   }
 
   /** Drops or releases a waiting lease if its job must not start. */
@@ -346,63 +423,66 @@ export class Worker {
     if (this.#isDraining) reason = "the worker is stopping";
     else if (held.isPrefetched && now >= held.receivedAt + HOLD_MS)
       reason = "the job was prefetched, but no worker slot became free";
+    else if (now - held.receivedAt > Math.max(held.timeLimit / 10, HOLD_MS))
+      reason = "other jobs blocked the worker for a part of this job's time limit";
     else if (held.stopped && held.isPrefetched) reason = held.stopped.message;
     else return false;
-    this.#prefetch.reset();
-    this.#outbox.add(held, { ...held.reference, action: "release", reason });
+    this.#release(held, reason);
     return true;
   }
 
-  #startSlot(first: Held): void {
-    this.#running += 1;
-    first.state = "running";
-    // In a microtask, so that a handler never runs in the middle of `#step`.
-    queueMicrotask(() => void this.#runSlot(first).catch((error: unknown) => this.#crash(error)));
+  #release(held: Held, reason: string): void {
+    this.#prefetch.reset();
+    this.#outbox.add(held, { ...held.reference, action: "release", reason });
   }
 
-  /** Runs one job after another for as long as leases are waiting. */
-  async #runSlot(first: Held): Promise<void> {
-    let now = performance.now();
-    for (let next: Held | undefined = first; next && !this.#over.signal.aborted; next = this.#takeNext(now)) {
-      const held = next;
-      held.state = "running";
-      const job = held.lease as RunningJob;
-      job.log = (...values) => this.#logs.write(held, values);
-      job.setProgress = (progress) => void (held.progress = checkedProgress(progress));
-      let outcome: unknown;
-      let hasFailed = false;
-      try {
-        outcome = await this.#invoke(job, held);
-      } catch (thrown) {
-        outcome = thrown;
-        hasFailed = true;
-      }
-      this.#logs.finish(held);
-      const startedAt = now;
-      now = performance.now();
-      this.#prefetch.finished(now - startedAt);
-      if (held.isLost) this.#held.delete(held);
-      else if (hasFailed) this.#reportFailure(held, outcome);
-      else this.#reportSuccess(held, outcome);
-      this.#changed();
+  async #runJob(held: Held, startedAt: number): Promise<void> {
+    this.#running += 1;
+    held.state = "running";
+    const job = held.lease as RunningJob;
+    job.log = (...values) => this.#logs.write(held, values);
+    job.setProgress = (progress) => this.#setProgress(held, progress);
+    let outcome: unknown;
+    let hasFailed = false;
+    try {
+      outcome = await this.#extension.invoke(job, held);
+    } catch (thrown) {
+      outcome = thrown;
+      hasFailed = true;
     }
     this.#running -= 1;
+    this.#logs.finish(held);
+    if (mayWait(held)) this.#prefetch.finished(performance.now() - startedAt);
+    else this.#prefetch.reset();
+    if (held.isLost) this.#held.delete(held);
+    else if (hasFailed) this.#reportFailure(held, outcome);
+    else this.#reportSuccess(held, outcome);
+    this.#startJobs();
+    this.#changed();
   }
 
-  #takeNext(now: number): Held | undefined {
-    while (this.#waiting[0]?.isConfirmed) {
-      const held = this.#waiting.shift()!;
-      if (!this.#discard(held, now)) return held;
-    }
-    return undefined;
+  #setProgress(held: Held, value: unknown): void {
+    if (held.state !== "running") return;
+    const progress = checkedProgress(value, (problem) => {
+      if (!held.hasDroppedProgress)
+        this.#log.warn(`the progress of job ${held.reference.execution_id} was dropped: ${problem}`);
+      held.hasDroppedProgress = true;
+    });
+    if (progress !== undefined) this.#renewals.setProgress(held, progress);
+  }
+
+  #report(held: Held, report: ReportItem, bytes: number): void {
+    if (held.progress === undefined) this.#outbox.add(held, report, bytes);
+    else this.#renewals.saveProgress(held, () => this.#outbox.add(held, report, bytes));
   }
 
   #reportSuccess(held: Held, returned: unknown): void {
     const { execution_id, attempt, fencing_token } = held.reference;
-    const { value, bytes, problem } = storedResult(returned);
+    const { pack } = this.#extension;
+    const { value, bytes, problem } = storedResult(returned, pack && ((result) => pack(held.lease.kind, result)));
     if (problem)
       this.#log.warn(`${held.lease.kind} ${execution_id} succeeded, but its result was not stored: ${problem}`);
-    this.#outbox.add(held, { execution_id, attempt, fencing_token, action: "complete", result: value }, bytes);
+    this.#report(held, { execution_id, attempt, fencing_token, action: "complete", result: value }, bytes);
   }
 
   #reportFailure(held: Held, thrown: unknown): void {
@@ -429,7 +509,16 @@ export class Worker {
         this.#log.warn(heading, error.message);
       }
     }
-    this.#outbox.add(held, report, 16_384);
+    this.#report(held, report, 16_384);
+  }
+}
+
+/** Lets the server tell two machines with the same name apart. */
+function bootSuffix(): string {
+  try {
+    return `.${readFileSync("/proc/sys/kernel/random/boot_id", "latin1").slice(0, 8)}`;
+  } catch {
+    return "";
   }
 }
 

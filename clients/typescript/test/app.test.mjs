@@ -5,13 +5,8 @@ import { FakeClient, makeJob, mockApp } from "punctual/testing";
 import { z } from "zod";
 
 import { mockServer, range } from "./support/mock.mjs";
-import { quiet, startNode, until } from "./support/processes.mjs";
-
-function run(t, app, options = {}) {
-  const done = app.run({ log: quiet, handleSignals: false, ...options });
-  t.after(() => (app.stop(), done.catch(() => {})));
-  return done;
-}
+import { startNode, until } from "./support/processes.mjs";
+import { runApp as run } from "./support/workers.mjs";
 
 test("a schema validates at enqueue, and restores dates and bigints for the handler", async () => {
   const app = new App();
@@ -233,6 +228,18 @@ test("against a real node", async (t) => {
     assert.deepEqual(await app.syncSchedules({ prune: true }), { "tidy.kept": "unchanged", "tidy.gone": "deleted" });
     await assert.rejects(cronOf("tidy.gone"), { status: 404 });
     await assert.rejects(new App({ server }).syncSchedules({ prune: true }), /needs a named app/);
+  });
+
+  await t.test("a worker warns of a renamed periodic task, and pruning can cancel its jobs", async (t) => {
+    await version("rename", { old: "@yearly" }).syncSchedules();
+    await client.triggerSchedule("default", "rename.old", {});
+    const [app, warnings] = [version("rename", { new: "@yearly" }), []];
+    run(t, app, { log: { ...console, warn: (text) => warnings.push(text) } });
+    await until("it warns", () => warnings.some((text) => /rename\.old still exists, with 1 unfinished/.test(text)));
+    await app.syncSchedules({ prune: true, cancel: true });
+    const stateOfJob = async () =>
+      (await client.listExecutions("default", { kind: "old", state: "cancelled" })).items[0];
+    await until("its job is cancelled", stateOfJob);
   });
 
   await t.test("run throws for an invalid rule and for a schedule that the app did not create", async (t) => {

@@ -66,7 +66,10 @@ async function batchCases(t, newApp, start) {
     start(t, app);
     const batch = await app.createBatch();
     await work.enqueue({}, { batch, delay: "1h" });
-    await assert.rejects(batch.wait({ timeout: 0 }), /call seal\(\)/);
+    // A response that takes over a second gives another message.
+    await until("it names the fix", () =>
+      batch.wait({ timeout: 0 }).then(assert.fail, (error) => /call seal\(\)/.test(error)),
+    );
     await batch.cancel();
     await batch.wait();
     const { state, counts } = await batch.get();

@@ -56,3 +56,23 @@ test("any thrown value becomes an error within the server's limits", () => {
     if (value instanceof Error) assert.match(error.details.stack, /json\.test\.mjs/);
   }
 });
+
+test("a stored error shows what was thrown", () => {
+  class CardDeclined extends TypeError {}
+  const bare = Object.assign(Object.create(null), { code: "card_declined" });
+  const values = [
+    ...[{ code: "card_declined" }, { message: "no", code: "card_declined" }, [{ code: "card_declined" }], bare],
+    ...[
+      new Map([["code", "card_declined"]]),
+      new Error("no", { cause: bare }),
+      new AggregateError([new Error("card_declined")]),
+    ],
+  ];
+  for (const value of values) assert.match(JSON.stringify(storedError(value)), /card_declined/);
+  assert.deepEqual(
+    [new CardDeclined(), new TypeError(), Object.assign(new CardDeclined(), { name: "Own" }), {}, "text"].map(
+      (value) => storedError(value).type,
+    ),
+    ["CardDeclined", "TypeError", "Own", "Error", "Error"],
+  );
+});

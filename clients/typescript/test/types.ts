@@ -1,5 +1,5 @@
 /** Compiled but never run: what the types must accept, and with `@ts-expect-error`, what they must reject. */
-import { App, type Job } from "punctual";
+import { App, registerType, type Job } from "punctual";
 import { makeJob, mockApp } from "punctual/testing";
 import { z } from "zod";
 
@@ -34,6 +34,16 @@ app.periodic("orphan", { after: [typed] }, () => {});
 await typed.enqueue({ to: "ann" }, { batch: await app.createBatch({ onSuccess: typed.prepare({ to: "ann" }) }) });
 // @ts-expect-error wrong type
 await app.createBatch({ onEnd: typed.prepare({ to: 1 }) });
+
+const bulk = app.bulkTask("bulk", { schema, maxSize: 5 }, (items) =>
+  items.map(({ args }) => args.count || new Error("none")),
+);
+export const count: number = await (await bulk.enqueue({ at: new Date() })).result();
+app.bulkTask<{ id: number }>("silent", {}, async (items) => void items[0]?.args.id.toFixed());
+// @ts-expect-error an outcome for each job
+app.bulkTask<{ id: number }, number>("single", {}, () => 1);
+// @ts-expect-error decode must return the class
+registerType("Pattern", RegExp, { encode: (pattern: RegExp) => pattern.source, decode: (source) => source.length });
 
 export const to: string | undefined = mockApp(app).enqueued(typed)[0]?.args.to;
 export const job: Job<{ to: string }> = makeJob({ payload: { to: "ann" }, attempt: 3 });

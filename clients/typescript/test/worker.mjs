@@ -3,7 +3,7 @@
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Worker } from "punctual";
+import { GiveBack, Worker } from "punctual";
 
 const { PUNCTUAL_JOURNAL: journal, PUNCTUAL_QUEUE, PUNCTUAL_SLOTS, PUNCTUAL_LEASE } = process.env;
 const options = {
@@ -15,9 +15,12 @@ const worker = new Worker(options, async (job, signal) => {
   const note = (what) => journal && appendFileSync(journal, `${what} ${job.execution_id} ${job.attempt} ${worker.id}\n`);
   note("begin");
   job.setProgress("working");
-  await sleep(job.payload.work_ms, undefined, { signal }).catch(() => {});
+  if ("progress" in job.payload) job.setProgress(job.payload.progress);
+  if (job.payload.block) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, job.payload.work_ms);
+  else await sleep(job.payload.work_ms, undefined, { signal }).catch(() => {});
   note(signal.aborted ? "stop" : "end");
   signal.throwIfAborted();
+  if (job.payload.give_back) throw new GiveBack();
   if (job.payload.fail) throw new Error("as the payload wants it");
   return { worked_ms: job.payload.work_ms };
 });

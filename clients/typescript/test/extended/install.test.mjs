@@ -63,8 +63,10 @@ for (const [source, install] of Object.entries(installers)) {
     writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
     install(project);
     const installed = join(project, "node_modules/punctual");
-    for (const { types } of Object.values(JSON.parse(readFileSync(join(installed, "package.json"), "utf8")).exports))
-      assert.ok(existsSync(join(installed, types)));
+    for (const { types, require } of Object.values(
+      JSON.parse(readFileSync(join(installed, "package.json"), "utf8")).exports,
+    ))
+      assert.ok(existsSync(join(installed, types)) && existsSync(join(installed, require.types)));
 
     writeFileSync(join(project, "main.js"), `import "punctual/testing";\n${await toJavaScript(examples[0])}`);
     const program = start(t, process.execPath, ["main.js"], { PUNCTUAL_SERVER: (await startNode(t)).url }, project);

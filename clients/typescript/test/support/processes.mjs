@@ -1,7 +1,7 @@
 // Starts programs and real nodes for a test, and ends them after it.
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -33,6 +33,17 @@ process.on("exit", () => directories.forEach((path) => rmSync(path, { recursive:
 export function temporaryDirectory() {
   directories.push(mkdtempSync(join(tmpdir(), "punctual-typescript-")));
   return directories.at(-1);
+}
+
+/** A new CommonJS project with this package from the npm registry. */
+export function projectWith(name) {
+  const cwd = temporaryDirectory();
+  writeFileSync(join(cwd, "package.json"), '{ "private": true }');
+  execFileSync("npm", ["install", "--no-audit", "--no-fund", "--prefer-offline", "--ignore-scripts", name], {
+    cwd,
+    stdio: "pipe",
+  });
+  return cwd;
 }
 
 /** Different ports that were free a moment ago. */

@@ -1,0 +1,305 @@
+/**
+ * Splits a value into plain JSON and a shape, which says where the JSON stands for another type, and joins them again.
+ *
+ * Invariant: `join(json, shape)` equals the value, unless `split` reports a problem.
+ */
+import { isObject, needsBigInt } from "./json.js";
+
+const DEPTH_MAX = 64;
+/** The server rejects numbers from 1.8e308. */
+const BIGINT_MAX = 10n ** 308n;
+const LONE_SURROGATE = /\p{Surrogate}/u;
+const EACH = "*";
+
+/** A type's name; a name and the shape of its content; `["*", shape]` for all items of an array; or shapes by key or index. */
+export type Shape = string | [string, Shape] | { [key: string]: Shape };
+
+/** How much a reader loses if it sees only the JSON. */
+export const Loss = {
+  /** An undefined property, the sign of zero, or the absence of a prototype. */
+  trivial: 0,
+  /** The type, but the JSON is the usual form of the value, such as an ISO string for a Date. */
+  type: 1,
+  /** The meaning. */
+  meaning: 2,
+} as const;
+
+export interface Split {
+  json: unknown;
+  shape: Shape | undefined;
+  loss: number;
+  /** The first part that cannot be sent, and the fix. `json` then contains such parts unchanged. */
+  problem: string | undefined;
+}
+
+/** Converts the instances of a class to a value that can be sent, and back. */
+export interface TypeCodec<Value, Encoded> {
+  encode(value: Value): Encoded;
+  decode(encoded: Encoded): Value;
+}
+
+interface Codec extends TypeCodec<unknown, unknown> {
+  name: string;
+  loss: number;
+}
+
+/** Keeps the types of each codec's two functions in step. */
+function codec<Value, Encoded>(
+  name: string,
+  loss: number,
+  encode: (value: Value) => Encoded,
+  decode: (encoded: Encoded) => Value,
+): [string, Codec] {
+  return [name, { name, loss, encode, decode } as Codec];
+}
+
+const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64");
+const bytesOf = (text: string): Buffer => Buffer.from(text, "base64");
+
+/** By the name of the class. Prototypes cannot be compared, because Jest runs code in a realm with its own built-in classes. */
+const BUILT_IN = new Map([
+  codec(
+    "Date",
+    Loss.type,
+    (date: Date) => date.toISOString(),
+    (text) => new Date(text),
+  ),
+  codec(
+    "URL",
+    Loss.type,
+    (url: URL) => url.href,
+    (text) => new URL(text),
+  ),
+  codec(
+    "Set",
+    Loss.meaning,
+    (set: Set<unknown>) => [...set],
+    (items) => new Set(items),
+  ),
+  codec(
+    "Map",
+    Loss.meaning,
+    (map: Map<unknown, unknown>) => [...map],
+    (entries) => new Map(entries),
+  ),
+  codec("Buffer", Loss.meaning, base64, bytesOf),
+  codec("Uint8Array", Loss.meaning, base64, (text) => new Uint8Array(bytesOf(text))),
+]);
+
+const PRIMITIVE = new Map<string, (json: unknown) => unknown>([
+  ["undefined", () => undefined],
+  ["-0", () => -0],
+  ["number", Number],
+  ["bigint", (json) => BigInt(json as string)],
+  ["no prototype", (json) => Object.assign(Object.create(null), json)],
+]);
+
+const byName = new Map<string, Codec>();
+const byPrototype = new Map<unknown, Codec>();
+
+/**
+ * Lets arguments and results contain instances of exactly this class. Register it under the same name in producers and
+ * workers. `encode` may return any value that can be sent.
+ */
+export function registerType<Value extends object, Encoded>(
+  name: string,
+  type: { readonly prototype: Value },
+  { encode, decode }: TypeCodec<Value, Encoded>,
+): void {
+  if (typeof name !== "string" || !type?.prototype || typeof encode !== "function" || typeof decode !== "function")
+    throw new TypeError("write registerType(name, Class, { encode, decode })");
+  if (BUILT_IN.has(name) || PRIMITIVE.has(name) || name === EACH)
+    throw new TypeError(`the type name "${name}" is reserved; choose another`);
+  // A reloaded module registers a new class. Instances of the earlier one must not arrive as instances of this one.
+  for (const [prototype, other] of byPrototype) if (other.name === name) byPrototype.delete(prototype);
+  const [, added] = codec(name, Loss.meaning, encode, decode);
+  byName.set(name, added);
+  byPrototype.set(type.prototype, added);
+}
+
+/** Copies the value, so later changes to it have no effect. `root` names it in a problem. Throws if it contains itself. */
+export function split(value: unknown, root: string): Split {
+  const splitter = new Splitter(root);
+  splitter.json = splitter.visit(value);
+  return splitter;
+}
+
+class Splitter implements Split {
+  json: unknown;
+  /** The shape of the value that was visited last. */
+  shape: Shape | undefined;
+  loss: number = Loss.trivial;
+  problem: string | undefined;
+  readonly #path: (string | number)[];
+
+  constructor(root: string) {
+    this.#path = [root];
+  }
+
+  visit(value: unknown): unknown {
+    this.shape = undefined;
+    switch (typeof value) {
+      case "string":
+        return LONE_SURROGATE.test(value)
+          ? this.#reject(value, "has half of a surrogate pair; use toWellFormed()")
+          : value;
+      case "boolean":
+        return value;
+      case "number":
+        if (!Number.isFinite(value)) return this.#typed("number", Loss.meaning, String(value));
+        return Object.is(value, -0) ? this.#typed("-0", Loss.trivial, 0) : value;
+      case "bigint":
+        if (value >= BIGINT_MAX || value <= -BIGINT_MAX) return this.#typed("bigint", Loss.meaning, String(value));
+        // Some programs define `toJSON` for bigints, which turns them into strings.
+        return needsBigInt(String(value)) && !("toJSON" in BigInt.prototype)
+          ? value
+          : this.#typed("bigint", Loss.type, value);
+      case "undefined":
+        return this.#typed("undefined", typeof this.#path.at(-1) === "number" ? Loss.meaning : Loss.trivial, undefined);
+      case "object":
+        return value === null ? null : this.#object(value);
+      default:
+        return this.#reject(value, `is a ${typeof value}; send data instead`);
+    }
+  }
+
+  #object(value: object): unknown {
+    if (this.#path.length > DEPTH_MAX)
+      throw new TypeError(
+        `${placeOf(this.#path.slice(0, 3))} contains itself or is nested more than ${DEPTH_MAX} levels deep`,
+      );
+    const prototype = Object.getPrototypeOf(value) as object | null;
+    if (prototype === Object.prototype) return this.#record(value);
+    if (prototype === null) return this.#typed("no prototype", Loss.trivial, this.#record(value), this.shape);
+    const registered = byPrototype.get(prototype);
+    if (registered) return this.#encoded(value, registered);
+    const name = Object.hasOwn(prototype, "constructor") ? prototype.constructor?.name : undefined;
+    if (name === "Array" && Array.isArray(value)) return this.#array(value);
+    if (name === "Object" && Object.getPrototypeOf(prototype) === null) return this.#record(value);
+    const isGenuine = Buffer.isBuffer(value) || Object.prototype.toString.call(value) === `[object ${name}]`;
+    const builtIn = isGenuine && BUILT_IN.get(name ?? "");
+    if (!builtIn)
+      return this.#reject(
+        value,
+        `is an instance of ${name || "a class"}; send a plain object, or call registerType for the class`,
+      );
+    if (Object.keys(value).length > (ArrayBuffer.isView(value) ? value.byteLength : 0))
+      return this.#reject(value, `is a ${name} with properties of its own; send them separately`);
+    return this.#encoded(value, builtIn);
+  }
+
+  #encoded(value: object, { name, loss, encode }: Codec): unknown {
+    let encoded: unknown;
+    try {
+      encoded = encode(value);
+    } catch (error) {
+      return this.#reject(value, `is a ${name} that cannot be encoded (${error}); send a valid one`);
+    }
+    // Counts as a level, which ends an `encode` that returns its own argument.
+    return this.#typed(name, loss, this.#child("", encoded) ?? null, this.shape);
+  }
+
+  #record(value: object): object {
+    const json: Record<string, unknown> = {};
+    let shapes: Record<string, Shape> | undefined;
+    for (const key of Object.keys(value)) {
+      if (LONE_SURROGATE.test(key)) this.#reject(value, "has a key with half of a surrogate pair; use toWellFormed()");
+      put(json, key, this.#child(key, (value as Record<string, unknown>)[key]));
+      if (this.shape) put((shapes ??= {}), key, this.shape);
+    }
+    for (const symbol of Object.getOwnPropertySymbols(value)) {
+      if (Object.prototype.propertyIsEnumerable.call(value, symbol))
+        this.#reject(value, `has the key ${String(symbol)}; use strings as keys`);
+    }
+    this.shape = shapes;
+    return json;
+  }
+
+  #array(value: unknown[]): unknown[] {
+    const keys = Object.keys(value);
+    if (keys.length !== value.length || (keys.length > 0 && keys.at(-1) !== String(keys.length - 1)))
+      this.#reject(value, "is an array with holes or named properties; copy it with Array.from()");
+    let shapes: Record<string, Shape> | undefined;
+    const json: unknown[] = [];
+    for (let i = 0; i < value.length; i++) {
+      json.push(this.#child(i, value[i]));
+      if (this.shape) (shapes ??= {})[i] = this.shape;
+    }
+    const texts = shapes ? Object.values(shapes).map((shape) => JSON.stringify(shape)) : [];
+    const isUniform = texts.length === value.length && texts.every((text) => text === texts[0]);
+    this.shape = shapes && isUniform ? [EACH, shapes[0]!] : shapes;
+    return json;
+  }
+
+  #child(key: string | number, value: unknown): unknown {
+    this.#path.push(key);
+    const json = this.visit(value);
+    this.#path.pop();
+    return json;
+  }
+
+  #typed(name: string, loss: number, json: unknown, content?: Shape): unknown {
+    this.shape = content ? [name, content] : name;
+    this.loss = Math.max(this.loss, loss);
+    return json;
+  }
+
+  #reject(value: unknown, why: string): unknown {
+    this.problem ??= `${placeOf(this.#path)} ${why}`;
+    this.shape = undefined;
+    return value;
+  }
+}
+
+function placeOf([root, ...keys]: (string | number)[]): string {
+  return root + keys.map((key) => (typeof key === "number" ? `[${key}]` : key && `.${key.slice(0, 100)}`)).join("");
+}
+
+/** An assignment to `__proto__` would change the prototype. */
+function put(target: object, key: string, value: unknown): void {
+  if (key === "__proto__")
+    Object.defineProperty(target, key, { value, enumerable: true, writable: true, configurable: true });
+  else (target as Record<string, unknown>)[key] = value;
+}
+
+/** Does not modify `json`. Throws if the shape names a type that is not registered. */
+export function join(json: unknown, shape: Shape | undefined): unknown {
+  if (shape === undefined) return json;
+  if (typeof shape === "string" || Array.isArray(shape)) {
+    const [name, content] = typeof shape === "string" ? [shape] : shape;
+    if (name === EACH) return Array.isArray(json) ? json.map((item) => join(item, content)) : json;
+    const registered = byName.get(name);
+    const decode = registered?.decode ?? BUILT_IN.get(name)?.decode ?? PRIMITIVE.get(name);
+    if (!decode)
+      throw new TypeError(`the type ${name} is not registered in this process; call registerType("${name}", ...)`);
+    // A generalised shape also covers the items in which the value is null.
+    return json === null && !registered && name !== "undefined" ? null : decode(join(json, content));
+  }
+  if (!isObject(json)) return json;
+  const copy = Array.isArray(json) ? [...json] : { ...json };
+  for (const [key, inner] of Object.entries(shape)) {
+    if (Object.hasOwn(json, key)) put(copy, key, join(json[key], inner));
+    else if (inner === "undefined" && !Array.isArray(json)) put(copy, key, undefined);
+  }
+  return copy;
+}
+
+/** A shorter shape that treats all items of an array alike. The caller must check that it gives the same value. */
+export function generalised(json: unknown, shape: Shape): Shape {
+  if (typeof shape === "string" || !isObject(json)) return shape;
+  if (Array.isArray(shape) && shape[0] !== EACH) return [shape[0], generalised(json, shape[1])];
+  if (Array.isArray(shape)) return [EACH, generalised(json[0], shape[1])];
+  const entries = Object.entries(shape).filter(([, inner]) => inner !== "undefined");
+  const shapes = entries.map(([key, inner]) => [key, generalised(json[key], inner)] as const);
+  return Array.isArray(json) ? [EACH, shapes.map(([, inner]) => inner).reduce(merged, {})] : Object.fromEntries(shapes);
+}
+
+function merged(first: Shape, second: Shape): Shape {
+  if (typeof first === "string" || typeof second === "string") return second;
+  if (Array.isArray(first) && Array.isArray(second)) return [second[0], merged(first[1], second[1])];
+  if (Array.isArray(first) || Array.isArray(second)) return second;
+  const both = { ...first };
+  for (const [key, inner] of Object.entries(second))
+    put(both, key, Object.hasOwn(first, key) ? merged(first[key]!, inner) : inner);
+  return both;
+}

@@ -1,0 +1,279 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { runInNewContext } from "node:vm";
+import fc from "fast-check";
+import { App, Client, registerType } from "punctual";
+import { makeJob, mockApp } from "punctual/testing";
+import { z } from "zod";
+
+import { decode, encode } from "../dist/json.js";
+import { accept, mockServer, range } from "./support/mock.mjs";
+import { startNode } from "./support/processes.mjs";
+import { runApp } from "./support/workers.mjs";
+
+class Money {
+  constructor(cents, at) {
+    Object.assign(this, { cents, at });
+  }
+}
+registerType("Money", Money, { encode: ({ cents, at }) => [cents, at], decode: (parts) => new Money(...parts) });
+
+const SEED = 7;
+const keys = fc.oneof(
+  fc.string(),
+  fc.constantFrom("__proto__", "constructor", "toJSON", "*", "0", "", "$value", "$punctual.ts", "result_left_out"),
+);
+const { value: values, record: records } = fc.letrec((tie) => ({
+  value: fc.oneof(
+    { maxDepth: 3 },
+    fc.oneof(
+      ...[fc.constantFrom(null, undefined, true, -0, NaN, -Infinity, 10n ** 400n), fc.string({ unit: "binary" })],
+      ...[fc.double(), fc.integer().map((n) => n * 1e11 + 123e3), fc.bigInt(), fc.bigInt(-9n, 9n)],
+      ...[fc.date({ noInvalidDate: true }), fc.date({ noInvalidDate: true }).map((date) => date.toISOString())],
+      ...[
+        fc.uint8Array(),
+        fc.uint8Array().map((bytes) => Buffer.from(bytes)),
+        fc.constant(new URL("https://example.com/?a")),
+      ],
+    ),
+    tie("record"),
+    fc.array(tie("value"), { maxLength: 4 }),
+    fc.oneof(
+      fc.array(tie("value"), { maxLength: 3 }).map((items) => new Set(items)),
+      fc.array(fc.tuple(tie("value"), tie("value")), { maxLength: 3 }).map((entries) => new Map(entries)),
+      fc.tuple(tie("value"), tie("value")).map((parts) => new Money(...parts)),
+    ),
+  ),
+  record: fc.dictionary(keys, tie("value"), { maxKeys: 4 }),
+}));
+
+/** Sends the arguments to a task of a fake app, and returns what its handler gets. */
+async function received(args, options = {}, app = new App()) {
+  const fake = mockApp(app);
+  let got;
+  await app.task("t", options, (given) => void (got = given)).enqueue(args);
+  await fake.runAll();
+  return got;
+}
+
+/** The body that a task without a handler sends. */
+const prepared = async (args, options) => decode(encode(await new App().task("t", options).prepare(args)));
+
+test("generated arguments arrive intact, also through a schema and through middleware", () =>
+  fc.assert(
+    fc.asyncProperty(records, async (args) => {
+      assert.deepEqual(await received(args), args);
+      assert.deepEqual(await received(args, { schema: z.any() }), args);
+      assert.deepEqual(await received(args, {}, new App().use({ enqueue: (_, next) => next() })), args);
+    }),
+    { seed: SEED, numRuns: 300 },
+  ));
+
+test("generated results arrive intact", () =>
+  fc.assert(
+    fc.asyncProperty(values, async (result) => {
+      const app = new App();
+      mockApp(app);
+      const job = await app.task("t", () => result).enqueue();
+      assert.deepEqual(await job.result(), result === undefined ? null : result);
+    }),
+    { seed: SEED, numRuns: 500 },
+  ));
+
+test("any value arrives intact at another program's task, or enqueue names the fix", () => {
+  const anything = fc.anything({
+    withBigInt: true,
+    withDate: true,
+    withBoxedValues: true,
+    withMap: true,
+    withSet: true,
+    withTypedArray: true,
+    withSparseArray: true,
+    withNullPrototype: true,
+  });
+  return fc.assert(
+    fc.asyncProperty(anything, async (value) => {
+      const body = await prepared({ value }).catch((error) =>
+        assert.match(error.message, /^cannot enqueue t: .*(args\.value|"value")/s),
+      );
+      if (!body) return;
+      const app = new App();
+      app.task("t", (args) => args);
+      const sent = JSON.stringify(value, (_, inner) => (typeof inner === "bigint" ? String(inner) : inner));
+      const got = await app.execute(makeJob({ ...body, labels: body.labels ?? {} }));
+      assert.equal(body.requires, undefined);
+      // Without room in the label, only undefined properties and the like may differ.
+      if (body.labels) assert.deepEqual(got, { value });
+      else
+        assert.equal(
+          JSON.stringify(got.value, (_, inner) => (typeof inner === "bigint" ? String(inner) : inner)),
+          sent,
+        );
+    }),
+    { seed: SEED, numRuns: 300 },
+  );
+});
+
+test("a number stays a number in any request", () =>
+  fc.assert(
+    fc.property(fc.double({ min: 1e15, max: 1e22, noNaN: true }), fc.boolean(), (size, isNegative) => {
+      const value = [isNegative ? -size : size, String(size), 2n ** 62n + 1n];
+      assert.deepEqual(decode(encode(value)), value);
+      assert.deepEqual(decode(encode(value.slice(0, 2))), value.slice(0, 2));
+    }),
+    { seed: SEED, numRuns: 1_000 },
+  ));
+
+test("a value that cannot arrive intact is named, with the fix", async () => {
+  const loop = {};
+  loop.self = loop;
+  const cases = [
+    [new (class Charge {})(), /args\.list\[0\] is an instance of Charge; .*registerType/],
+    [new (class Tip extends Money {})(), /instance of Tip/],
+    [new (class Tags extends Set {})(), /instance of Tags/],
+    [Object.create({ inherited: 1 }), /instance of a class/],
+    [{ toJSON: () => 1 }, /args\.list\[0\]\.toJSON is a function/],
+    [Promise.resolve(), /instance of Promise/],
+    [Symbol("s"), /is a symbol/],
+    [{ [Symbol("s")]: 1 }, /has the key Symbol\(s\)/],
+    [new Date(NaN), /Date that cannot be encoded/],
+    [Object.assign(new Map(), { a: 1 }), /properties of its own/],
+    [Array(2), /holes/],
+    ["\ud800", /surrogate/],
+    [loop, /contains itself/],
+  ];
+  for (const [value, message] of cases)
+    await assert.rejects(received({ list: [value] }), { name: "TypeError", message });
+});
+
+test("a result that cannot arrive intact is stored as JSON, and result() throws", async () => {
+  const app = new App();
+  mockApp(app);
+  const job = await app
+    .task("t", () => ({
+      user: new (class User {
+        id = 7;
+      })(),
+    }))
+    .enqueue();
+  await assert.rejects(job.result(), { name: "ResultUnavailable", message: /result\.user is an instance of User/ });
+  assert.deepEqual((await job.get()).result.user, { id: 7 });
+});
+
+test("values from another realm, as under Jest, are known", async () => {
+  const args = runInNewContext("({ list: [new Set([new Date(0)])] })");
+  assert.deepEqual(await received(args), { list: [new Set([new Date(0)])] });
+});
+
+test("arguments and options are captured at the call", async () => {
+  const slowly = { "~standard": { validate: async (value) => (await null, { value }) } };
+  for (const schema of [undefined, slowly]) {
+    for (const middleware of [{}, { enqueue: async (_, next) => (await null, next()) }]) {
+      const app = new App().use(middleware);
+      const [fake, task] = [mockApp(app), app.task("t", { schema }, () => {})];
+      const [args, options] = [{ user: {}, at: new Date(0) }, { labels: {} }];
+      const enqueue = (n) => (
+        (args.user.id = n),
+        args.at.setTime(n),
+        (options.labels.n = `${n}`),
+        task.enqueue(args, options)
+      );
+      await Promise.all(range(3).map(enqueue));
+      assert.deepEqual(
+        fake.jobs.map((job) => [job.args, job.submission.labels.n]),
+        range(3).map((n) => [{ user: { id: n }, at: new Date(n) }, `${n}`]),
+      );
+    }
+  }
+});
+
+test("a schema gets the value that was sent, and may strip what cannot be sent", async () => {
+  const when = z.union([z.object({ at: z.date() }), z.object({ days: z.number() })]);
+  const either = z.union([z.string(), z.date()]);
+  const args = { when: { at: new Date(0) }, either: new Date(1), ids: new Set([1n]), size: 1798430000123 * 1e6 };
+  assert.deepEqual(
+    await received(args, { schema: z.object({ when, either, ids: z.set(z.bigint()), size: z.number() }) }),
+    args,
+  );
+  const entity = new (class User {
+    id = 7;
+    save = () => {};
+  })();
+  assert.deepEqual(await received(entity, { schema: z.object({ id: z.number() }) }), { id: 7 });
+  await assert.rejects(received({ entity }, { schema: z.any() }), /args\.entity is an instance of User/);
+});
+
+test("a task of another program gets the usual JSON, or enqueue throws", async () => {
+  const rows = range(100).map((n) => ({
+    at: new Date(n),
+    deletedAt: n % 3 ? null : new Date(n),
+    ...(n % 2 && { note: undefined }),
+  }));
+  const { payload, requires, labels } = await prepared({ rows });
+  assert.deepEqual([payload, requires], [JSON.parse(JSON.stringify({ rows })), undefined]);
+  const app = new App();
+  app.task("t", (args) => args.rows[3].deletedAt);
+  assert.deepEqual(await app.execute(makeJob({ kind: "t", payload, labels })), new Date(3));
+
+  assert.deepEqual(await prepared({ n: 1 }), { kind: "t", queue: "default", payload: { n: 1 } });
+  await assert.rejects(prepared({ ids: new Set() }), /\{"ids":"Set"\}.*values: "typed"/);
+  assert.ok((await prepared({ ids: new Set() }, { values: "typed" })).requires);
+});
+
+test('values: "json" converts as JSON.stringify does', async () => {
+  const args = { at: new Date(0), price: { toJSON: () => "1.50" } };
+  assert.deepEqual(await received(args, {}, new App({ values: "json" })), JSON.parse(JSON.stringify(args)));
+});
+
+test("a type that the worker has not registered fails the attempt, with a retry", async () => {
+  const app = new App();
+  app.task("t", () => {});
+  const payload = { "$punctual.ts": { types: { a: "Later" } }, $value: { a: 1 } };
+  await assert.rejects(app.execute(makeJob({ kind: "t", payload })), {
+    name: "TypeError",
+    message: /registerType\("Later"/,
+  });
+});
+
+test("bigint: false and a global fetch restore the behaviour of release 0.1.0", async (t) => {
+  const server = await mockServer((request) =>
+    request.body ? accept(request) : { text: '{"after":[],"payload":1798430000123456789}' },
+  );
+  const client = new Client({ server: server.url, bigint: false, fetch: (...request) => fetch(...request) });
+  const replaced = t.mock.method(globalThis, "fetch");
+  assert.equal(typeof (await client.getExecution("default", "a")).payload, "number");
+  await client.submitExecution("default", { kind: "k", payload: 1798430000123 * 1e6 });
+  assert.match(server.requests[1].text, /:1798430000123000000\}/);
+  assert.equal(replaced.mock.callCount(), 2);
+});
+
+test("against a real node", async (t) => {
+  const { url: server } = await startNode(t);
+
+  await t.test("generated values come back from a worker, also as a parent's result", async (t) => {
+    const app = new App({ server });
+    const echo = app.task("echo", { queue: "echo", maxAttempts: 1 }, (args) => args);
+    const child = app.task("child", { queue: "echo" }, (_, job) => job.parents[0].result);
+    runApp(t, app);
+    const check = async (args) => {
+      const job = await echo.enqueue(args);
+      assert.deepEqual(await job.result(), args);
+      assert.deepEqual(await (await child.enqueue({}, { after: [job] })).result(), args);
+    };
+    await Promise.all(fc.sample(records, { seed: SEED, numRuns: 60 }).map(check));
+  });
+
+  await t.test("invalid arguments are retried on request, so that a newer worker can take them", async (t) => {
+    const app = new App({ server, retryInvalidArguments: true });
+    app.task("pay", { queue: "pay", schema: z.object({ cents: z.number() }) }, () => {});
+    runApp(t, app);
+    const job = await new App({ server })
+      .task("pay", { queue: "pay", maxAttempts: 2, backoff: 0 })
+      .enqueue({ amount: "1" });
+    const { execution } = await job.result().catch((error) => error);
+    assert.deepEqual(
+      execution.attempts.map(({ error }) => error.type),
+      ["InvalidArguments", "InvalidArguments"],
+    );
+  });
+});
