@@ -1,7 +1,9 @@
 """The app that test_command_line.py runs. NOTES names a directory in which tasks and hooks leave files."""
 
+import multiprocessing
 import os
 import re
+import time
 from pathlib import Path
 
 import punctual
@@ -53,3 +55,27 @@ def cooperate():
 def last_words():
     punctual.current_job().log("about to crash")
     os._exit(7)
+
+
+kept = []
+
+
+@app.task(max_attempts=1)
+def leak() -> int:
+    kept.append(b"x" * (150 << 20))
+    return os.getpid()
+
+
+@app.task(max_attempts=1)
+def fork() -> int:
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[60])
+    child.start()
+    child.terminate()
+    child.join()
+    return child.exitcode
+
+
+@app.bulk_task(max_size=2, max_wait=3_600)
+def invert(numbers: list[int]) -> list:
+    punctual.current_job().progress("inverting")
+    return [1 / number if number else punctual.NotRetryable("zero") for number in numbers]

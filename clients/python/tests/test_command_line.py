@@ -95,6 +95,33 @@ def test_a_failing_startup_hook_in_a_child_ends_the_worker(start):
     assert start("worker", "process_app", "--processes", "2", BROKEN="1").wait(PATIENCE) == 1
 
 
+def test_a_process_is_recycled_after_its_jobs_or_above_its_memory(start, enqueue, noted):
+    limits = ["--max-jobs-per-process", "2", "--max-memory-per-process", "150MiB"]
+    worker = start("worker", "process_app", "--processes", "1", *limits)
+    handles = [enqueue(name) for name in ("pid", "pid", "leak", "pid")]
+    first, second, third, fourth = (handle.result(PATIENCE) for handle in handles)
+    assert first == second != third != fourth
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    assert set(noted("shutdown")) == {first, third, fourth}
+
+
+def test_recycling_needs_processes(capsys, monkeypatch):
+    monkeypatch.chdir(HERE)
+    assert main(["worker", "process_app", "--max-jobs-per-process", "5"]) == 2
+    assert "add --processes" in capsys.readouterr().err
+
+
+def test_bulk_tasks_and_forks_work_in_a_child_process(start, enqueue, app):
+    start("worker", "process_app", "--processes", "1", "--no-reuse-threads", "--no-share-event-loop")
+    assert enqueue("fork").result(PATIENCE) == -signal.SIGTERM
+    invert = app.bulk_task(name="invert")(lambda numbers: None)
+    good, bad = invert.enqueue(4), invert.enqueue(0)
+    assert (good.result(PATIENCE), good.execution()["progress"]) == (0.25, "inverting")
+    with pytest.raises(punctual.TaskFailed, match="zero"):
+        bad.result(PATIENCE)
+
+
 def test_sync_writes_the_schedules(start, client, queue):
     assert start("sync", "process_app:app", "--prune").wait(PATIENCE) == 0
     assert client.get_schedule("default", f"{queue}.pid")["kind"] == "pid"

@@ -105,7 +105,12 @@ async def count(word: str) -> int: return 1
 @app.periodic("@daily")
 async def nightly() -> None: ...
 
+@app.bulk_task(max_size=10)
+def index(words: list[str]) -> None: ...
+
 async def main() -> None:
+    index.enqueue("a")
+    index.enqueue(["a"])  # type: ignore[arg-type]
     assert_type(send("a"), bool)
     assert_type(await count("a"), int)
     assert_type(send.options(delay=5).enqueue(to="a").result(), bool)

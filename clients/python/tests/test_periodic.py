@@ -9,7 +9,7 @@ import pytest
 from conftest import PATIENCE, serving, until
 
 import punctual
-from punctual import _periodic, testing
+from punctual import _cli, _periodic, testing
 
 
 @pytest.fixture
@@ -107,6 +107,26 @@ def test_only_prune_removes_and_only_the_apps_own(version, client, queue):
     assert left == {f"{queue}.report", f"{queue}.manual", f"{queue}-other.cleanup"}
     with pytest.raises(ValueError, match="named app"):
         version(None).sync_schedules(prune=True)
+
+
+@pytest.mark.parametrize("cancel", [False, True])
+def test_a_removed_task_is_warned_about_and_pruning_can_cancel_its_jobs(version, client, queue, caplog, cancel):
+    version(report="@yearly").sync_schedules()
+    client.trigger_schedule("default", f"{queue}.report")
+    app = version()
+    app.task(name="other")(lambda: None)
+    with serving(app.worker()):
+        until(lambda: f"schedule {queue}.report is not in this version" in caplog.text)
+    assert app.sync_schedules(prune=True, cancel=cancel) == {f"{queue}.report": "deleted"}
+    [job] = client.list_executions("default", queue=queue)["items"]
+    assert (job["state"] == "cancelled", "1 of its jobs are open" not in caplog.text) == (cancel, cancel)
+
+
+def test_a_strict_sync_fails_after_a_rollback(version):
+    old = version(report="@daily")
+    old.sync_schedules(), version(report="@weekly").sync_schedules()
+    with pytest.raises(punctual.Error, match="--force"):
+        _cli.run_sync(old, _cli._parser().parse_args(["sync", "tasks:app", "--strict"]))
 
 
 def test_somebody_elses_schedule_is_taken_over_only_by_force(version, client, queue):

@@ -115,6 +115,21 @@ def test_async_handlers_and_hooks_share_one_loop_but_no_context(client, queue):
     assert (len(loops), len(set(loops))) == (8, 1)
 
 
+def test_jobs_can_have_their_own_thread_and_their_own_event_loop(client, queue):
+    worker = punctual.Worker(queue, client, slots=2, reuse_threads=False, share_event_loop=False)
+    local, both_block = threading.local(), threading.Barrier(2)
+
+    @worker.job()
+    async def work(job):
+        both_block.wait(PATIENCE)
+        before, local.user = getattr(local, "user", "nobody"), "ann"
+        return before
+
+    submitted = [submit(client, queue) for _ in range(4)]
+    with serving(worker):
+        assert [ended(client, one)["result"] for one in submitted] == ["nobody"] * 4
+
+
 def test_run_async_uses_the_callers_loop_and_drains_when_cancelled(client, queue):
     async def main():
         worker, started, proceed = punctual.Worker(queue, client), asyncio.Event(), asyncio.Event()
@@ -288,6 +303,14 @@ def test_jobs_that_waiting_could_harm_are_not_held(monkeypatch, fields):
     for _ in range(20):
         held.finish_running(0.0001)
         assert held.claim(**fields) == 2
+
+
+def test_an_unconfirmed_last_attempt_is_kept_only_for_a_free_slot(monkeypatch):
+    held = Held(monkeypatch, slots=2)
+    leases = [testing.make_job(execution_id=name, max_attempts=1).lease for name in "abc"]
+    held.leases.add([punctual.Job(lease, held.now, None, 5, must_confirm=True) for lease in leases], held.now)
+    assert [job.execution_id for job, _ in held.leases.take_reports()] == ["c"]
+    assert held.started == []
 
 
 def test_prefetched_jobs_are_released_when_the_slots_stay_busy(monkeypatch):

@@ -6,6 +6,7 @@ PUNCTUAL_JOURNAL names a file that gets a line when a job begins and when it end
 import asyncio
 import logging
 import os
+import time
 
 import punctual
 
@@ -34,9 +35,14 @@ async def work_async(job: punctual.Job) -> None:
 def work(job: punctual.Job) -> dict[str, int]:
     note("begin", job)
     job.progress("working")
-    is_stopped = job.stop_requested.wait(job.payload["work_ms"] / 1000)
+    if "progress" in job.payload:
+        job.progress(job.payload["progress"])
+    seconds = job.payload["work_ms"] / 1000
+    is_stopped = time.sleep(seconds) if job.payload.get("block") else job.stop_requested.wait(seconds)
     note("stop" if is_stopped else "end", job)
     job.check()
+    if job.payload.get("give_back"):
+        raise punctual.GiveBack
     if job.payload.get("fail"):
         raise RuntimeError("as the payload wants it")
     return {"worked_ms": job.payload["work_ms"]}

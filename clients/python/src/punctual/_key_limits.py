@@ -38,7 +38,7 @@ def write(client: Client, tenant: str, limits: Declared) -> None:
     if is_written(client, tenant, limits):
         return
     try:
-        current = client.get_key(tenant, limits.key)
+        current = _read(client, tenant, limits.key)
         changes: dict[str, Any] = {}
         if limits.max_leased not in (None, current.get("max_leased")):
             changes["max_leased"] = limits.max_leased
@@ -54,6 +54,15 @@ def write(client: Client, tenant: str, limits: Declared) -> None:
     if len(client._key_limits) >= _REMEMBERED_MAX:
         client._key_limits.clear()
     client._key_limits[tenant, limits.key] = limits
+
+
+def _read(client: Client, tenant: str, key: str) -> KeyLimits:
+    try:
+        return client.get_key(tenant, key)
+    except Refused as error:
+        if error.code != "key_not_found":
+            raise
+        return {}
 
 
 def _is_same_rate(wanted: Mapping[str, Any], current: Mapping[str, Any]) -> bool:
