@@ -22,17 +22,18 @@ type BatchOptions struct {
 
 // FollowUp is a call of a task that a batch submits when it ends. The zero value means none.
 type FollowUp struct {
-	body *api.SubmitExecution
-	err  error
+	body    *api.SubmitExecution
+	options *Options
+	err     error
 }
 
 // FollowUp returns a call of the task for [BatchOptions].
 func (t Task[Args, Result]) FollowUp(args Args) FollowUp {
-	payload, err := encode(args)
+	payload, err := t.payload(args)
 	if err != nil {
 		return FollowUp{err: fmt.Errorf("punctual: cannot encode the arguments of the follow-up %s: %w", t.name, err)}
 	}
-	return FollowUp{body: t.defaults.bodyInOwnQueue(t.name, payload)}
+	return FollowUp{body: t.defaults.bodyInOwnQueue(t.name, payload), options: &t.defaults}
 }
 
 // Batch is a group of jobs with counts and follow-ups. Add jobs with Options.Batch, then call [Batch.Seal].
@@ -49,6 +50,9 @@ func (c *Client) NewBatch(ctx context.Context, options BatchOptions) (*Batch, er
 	for _, followUp := range []FollowUp{options.OnSuccess, options.OnFailure, options.OnEnd} {
 		if followUp.err != nil {
 			return nil, followUp.err
+		}
+		if err := c.limitKey(ctx, c.tenant, deref(followUp.options)); err != nil {
+			return nil, err
 		}
 	}
 	body := &api.CreateBatch{
@@ -101,6 +105,9 @@ func (b *Batch) Wait(ctx context.Context) (*api.Batch, error) {
 	for pause := 20 * time.Millisecond; ; pause = least(pause*3/2, time.Second) {
 		if batch, err := b.Get(ctx); err != nil || batch.EndedAt != nil {
 			return batch, err
+		}
+		if _, isFake := b.client.transport.(fakeTransport); isFake {
+			return nil, errNotRun(b.ID)
 		}
 		select {
 		case <-time.After(pause):

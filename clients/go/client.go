@@ -16,6 +16,7 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"punctual/api"
@@ -51,7 +52,8 @@ type UnavailableError struct {
 
 	lastTry    error
 	retryAfter time.Duration
-	isBusy     bool // another node would not help
+	isBusy     bool  // another node would not help
+	rejection  error // the 401 that a new token may cure
 }
 
 func (e *UnavailableError) Error() string {
@@ -67,12 +69,15 @@ func (e *UnavailableError) Unwrap() error { return e.Err }
 type Client struct {
 	api.Calls
 
-	tenant, token string
-	timeout       time.Duration
-	transport     http.RoundTripper
-	nodes         nodes
-	batcher       *batcher
-	login         *jwtLogin
+	tenant, outboxTable string
+	timeout             time.Duration
+	transport           http.RoundTripper
+	nodes               nodes
+	batcher             *batcher
+	tokens              *tokens
+	login               *jwtLogin
+	keyLimits           keyLimits
+	hasReached          atomic.Bool // Punctual has responded, so the address and the token were right
 }
 
 // NewClient checks the configuration and returns a client. It does not connect yet.
@@ -80,17 +85,20 @@ func NewClient(config Config) (*Client, error) {
 	c := &Client{
 		tenant:    or(config.Tenant, os.Getenv("PUNCTUAL_TENANT"), "default"),
 		timeout:   or(config.Timeout, 30*time.Second),
-		transport: config.Transport,
+		transport: config.Transport, outboxTable: or(config.OutboxTable, defaultOutboxTable),
+	}
+	if !isTableName(c.outboxTable) {
+		return nil, fmt.Errorf("punctual: %q is not a valid OutboxTable; write name or schema.name with a-z, 0-9 and '_'", c.outboxTable)
 	}
 	c.Caller, c.nodes.avoided = c, map[string]avoidance{}
 	var err error
 	if c.nodes.servers, err = serverURLs(config.Servers); err != nil {
 		return nil, err
 	}
-	if c.token, err = findToken(config.Token); err != nil {
+	if c.tokens, err = findTokens(config.Token); err != nil {
 		return nil, err
 	}
-	if path := os.Getenv("PUNCTUAL_JWT_FILE"); path != "" && c.token == "" {
+	if path := os.Getenv("PUNCTUAL_JWT_FILE"); path != "" && c.tokens.current() == "" {
 		c.login = &jwtLogin{client: c, path: path, exchanging: make(chan struct{}, 1)}
 	}
 	if c.transport == nil {
@@ -238,7 +246,7 @@ func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]b
 	if c.login != nil {
 		return c.login.try(ctx, r, within)
 	}
-	return c.tryWith(ctx, r, within, c.token)
+	return c.tokens.try(func(token string) ([]byte, error) { return c.tryWith(ctx, r, within, token) })
 }
 
 func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, token string) ([]byte, error) {
@@ -277,6 +285,7 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 	}
 	if response.StatusCode < 300 && r.isExpected(response.StatusCode, content) {
 		c.nodes.responded(server, response.Header)
+		c.hasReached.Store(true)
 		return content, nil
 	}
 	return nil, c.failure(server, response, content)
@@ -310,6 +319,9 @@ func (c *Client) failure(server string, response *http.Response, content []byte)
 			problem.Detail = fmt.Sprintf("%s redirects to %q (%d). Redirects are not followed: configure the final URL",
 				server, response.Header.Get("Location"), status)
 		}
+	}
+	if problem.Title != "" && status != http.StatusUnauthorized {
+		c.hasReached.Store(true)
 	}
 	problem.Status = int64(status)
 	failure := &UnavailableError{Err: fmt.Errorf("%s responded with status %d: %s", server, status, problem.Detail)}

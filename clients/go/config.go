@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -20,7 +19,7 @@ type Config struct {
 	// Servers has the URLs of the nodes. Default: PUNCTUAL_SERVER, separated by commas, else http://127.0.0.1:7070.
 	Servers []string
 	// Token is the API token. Default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN, else one that is obtained
-	// and renewed with PUNCTUAL_JWT_FILE.
+	// and renewed with PUNCTUAL_JWT_FILE. The client reads the token file again when the server rejects the token.
 	Token string
 	// Tenant is the tenant of tasks. Default: PUNCTUAL_TENANT, else "default".
 	Tenant string
@@ -32,9 +31,9 @@ type Config struct {
 	DisableBatching bool
 	// ListedServersOnly keeps requests from going straight to a leader that is reachable but not among the Servers.
 	ListedServersOnly bool
+	// OutboxTable is the table of [Task.EnqueueTx], as name or schema.name. Default: punctual_outbox.
+	OutboxTable string
 }
-
-var isToken = regexp.MustCompile(`^[!-~]+$`).MatchString
 
 func serverURLs(given []string) (urls []string, err error) {
 	for _, text := range strings.Split(or(strings.Join(given, ","), os.Getenv("PUNCTUAL_SERVER"), "127.0.0.1:7070"), ",") {
@@ -56,25 +55,6 @@ func serverURLs(given []string) (urls []string, err error) {
 		return nil, fmt.Errorf("punctual: the list of servers is empty; give at least one URL, such as http://127.0.0.1:7070")
 	}
 	return urls, nil
-}
-
-func findToken(token string) (string, error) {
-	source := "Config.Token"
-	if path := os.Getenv("PUNCTUAL_TOKEN_FILE"); token == "" && path != "" {
-		content, err := readText(path, 1<<16)
-		if err != nil {
-			return "", fmt.Errorf("punctual: cannot read PUNCTUAL_TOKEN_FILE: %w", err)
-		}
-		token, source = string(content), path
-	} else if token == "" {
-		if token, source = os.Getenv("PUNCTUAL_TOKEN"), "PUNCTUAL_TOKEN"; token == "" {
-			return "", nil
-		}
-	}
-	if token = strings.TrimSpace(token); !isToken(token) {
-		return "", fmt.Errorf("punctual: %s must contain one token and nothing else", source)
-	}
-	return token, nil
 }
 
 func defaultTransport(servers []string) (http.RoundTripper, error) {

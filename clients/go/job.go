@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -21,10 +22,11 @@ const (
 	stackBytesMax   = 11_000
 
 	workerStopped = "the worker was stopped"
+	timeIsUp      = "the attempt's time is up"
 )
 
 // Handler runs one attempt. Its result is stored as JSON, and an error or a panic fails the attempt.
-// The context ends when the job should stop, and [Job.StopReason] says why.
+// The context ends when the job should stop, and [Job.StopReason] says why. With a timeout, it has a deadline.
 type Handler func(ctx context.Context, job *Job) (any, error)
 
 // Job is one attempt of an execution. A test can pass &Job{} to a handler.
@@ -33,16 +35,27 @@ type Handler func(ctx context.Context, job *Job) (any, error)
 type Job struct {
 	api.Lease
 
-	stopReason atomic.Pointer[string]
-	progress   atomic.Pointer[json.RawMessage]
-	output     output
+	stopReason   atomic.Pointer[string]
+	progress     atomic.Pointer[json.RawMessage]
+	output       output
+	checksResult atomic.Bool
+	timeUp       time.Time // the deadline of the handler's context; zero if there is none
+	seat         *seat     // its place in a call of a bulk handler
 }
 
 // StopReason says why the job's context ended. It is empty before that.
-func (j *Job) StopReason() string { return deref(j.stopReason.Load()) }
+func (j *Job) StopReason() string {
+	reason := deref(j.stopReason.Load())
+	if reason == "" && j.isTimeUp() {
+		return timeIsUp
+	}
+	return reason
+}
 
-// SetProgress saves a value with the next lease renewal. A later attempt finds it in Progress.
-// It fails if the value is not JSON or is larger than 16 KiB.
+func (j *Job) isTimeUp() bool { return !j.timeUp.IsZero() && !time.Now().Before(j.timeUp) }
+
+// SetProgress saves a value within about a second, and before the job's outcome. A later attempt finds it in Progress.
+// It returns an error, and the job goes on, if the value is not JSON or is larger than 16 KiB.
 func (j *Job) SetProgress(value any) error {
 	content, err := encode(value)
 	if err != nil {
@@ -79,6 +92,24 @@ type verdict struct {
 func (v *verdict) Error() string { return fmt.Sprint(v.err) }
 func (v *verdict) Unwrap() error { return v.err }
 
+// panicError is a panic in a handler.
+type panicError struct{ message, stack string }
+
+// newPanicError must run in the deferred function that recovered, to see the stack.
+func newPanicError(cause any) *panicError {
+	if cause == nil {
+		cause = "the handler called runtime.Goexit or panic(nil)"
+	}
+	return &panicError{fmt.Sprint(cause), string(debug.Stack())}
+}
+
+func (p *panicError) Error() string { return p.message }
+
+func (p *panicError) report(job *Job, log Logger) api.ReportItem {
+	log.Printf("punctual: %s %s panicked: %s\n%s", job.Kind, job.ExecutionID, p.message, p.stack)
+	return failed("panic", p.message, p.stack)
+}
+
 // runHandler calls finish exactly once, whatever the handler and the methods of its result or error do.
 func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, finish func(api.ReportItem)) {
 	var report api.ReportItem
@@ -86,16 +117,12 @@ func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, fini
 	defer func() {
 		// Without a report, there was a panic or a call of runtime.Goexit.
 		if cause := recover(); report.Action == "" {
-			message := fmt.Sprint(cause)
-			if cause == nil {
-				message = "the handler called runtime.Goexit or panic(nil)"
-			}
-			stack := string(debug.Stack())
-			log.Printf("punctual: %s %s panicked: %s\n%s", job.Kind, job.ExecutionID, message, stack)
-			if report = failed("panic", message, stack); hasSucceeded {
-				report = resultLeftOut(message)
+			crash := newPanicError(cause)
+			if report = crash.report(job, log); hasSucceeded {
+				report = resultLeftOut(crash.message)
 			}
 		}
+		job.seat.arrive(nil)
 		finish(report)
 	}()
 	result, err := handler(ctx, job)
@@ -108,7 +135,7 @@ func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, fini
 
 // success leaves out a result that cannot be stored. The work is done, and a retry would repeat its side effects.
 func success(job *Job, result any, log Logger) api.ReportItem {
-	content, err := encode(result)
+	content, err := encodeResult(job, result)
 	if err == nil && len(content) > resultBytesMax {
 		err = fmt.Errorf("it has %d bytes, and the limit is %d", len(content), resultBytesMax)
 	}
@@ -119,12 +146,23 @@ func success(job *Job, result any, log Logger) api.ReportItem {
 	return api.ReportItem{Action: api.ReportActionComplete, Result: content}
 }
 
+func encodeResult(job *Job, result any) (json.RawMessage, error) {
+	if result == nil || !job.checksResult.Load() {
+		return encode(result)
+	}
+	return encodeIntact("result", reflect.ValueOf(result))
+}
+
 func resultLeftOut(reason string) api.ReportItem {
 	content, _ := encode(map[string]any{"result_left_out": true, "reason": cut(reason, 1000)})
 	return api.ReportItem{Action: api.ReportActionComplete, Result: content}
 }
 
 func failure(job *Job, err error, log Logger) api.ReportItem {
+	var crash *panicError
+	if errors.As(err, &crash) {
+		return crash.report(job, log)
+	}
 	how := &verdict{}
 	if errors.As(err, &how) && how.isRelease {
 		return released(cut(err.Error(), 1000), how.delayMS)
@@ -144,7 +182,7 @@ func failure(job *Job, err error, log Logger) api.ReportItem {
 		}
 		cause = inner
 	}
-	if reason := job.StopReason(); reason != "" && errors.Is(err, context.Canceled) {
+	if reason := job.StopReason(); reason != "" && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) {
 		message += ": " + reason
 	}
 	log.Printf("punctual: %s %s failed, attempt %d: %s", job.Kind, job.ExecutionID, job.Attempt, cut(message, messageBytesMax))

@@ -12,9 +12,12 @@ const (
 	prefetchTime = 50 * time.Millisecond
 	// A prefetched job that has waited this long is released, so that an idle worker can take it.
 	waitMax = 250 * time.Millisecond
+	// A prefetched lease that is not renewed within this time ends without spending an attempt.
+	confirmationTime = 10 * time.Second
 	// The server stores this much output together with a report. It takes up to a second to store more.
 	smallLogBytes      = 4 << 10
 	logBacklogBytesMax = 4 << 20
+	renewalsMax        = 400 // their progress values fit into one request
 )
 
 type leaseKey struct {
@@ -36,7 +39,8 @@ type lease struct {
 	timeUp                      time.Time // when to stop for the attempt's time limit; zero if there is none
 	readyAt                     time.Time
 	isConfirmed, isLost, isSent bool
-	canWait                     bool
+	canWait, hasFailedRenewal   bool
+	reportBy                    time.Time // from then on, unsent progress no longer holds back the report
 }
 
 func newLease(grant api.Lease, serverTime *time.Time, sent, now time.Time, grace time.Duration) *lease {
@@ -67,7 +71,16 @@ func newLease(grant api.Lease, serverTime *time.Time, sent, now time.Time, grace
 	return l
 }
 
+// prefetched makes the job wait for a renewal. Until then the server does not count the attempt, so a last attempt that is
+// released instead is safe even if the worker dies first. After it, a job that crashes the worker is counted as usual.
+func (l *lease) prefetched(now time.Time, grace time.Duration) {
+	l.length = milliseconds(l.grant.LeaseMS)
+	l.grace = least(grace, l.length/5)
+	l.isConfirmed, l.renewAt, l.deadline = false, now, now.Add(milliseconds(l.grant.ExpiresInMS))
+}
+
 func (l *lease) countFrom(sent time.Time) {
+	l.hasFailedRenewal = false
 	l.isConfirmed, l.renewAt, l.deadline = true, sent.Add(l.length/3), sent.Add(l.length/10*9)
 }
 
@@ -86,8 +99,9 @@ func (l *lease) renewed(result api.ReportResult, serverTime *time.Time, sent, no
 	l.length = milliseconds(l.grant.LeaseMS)
 	l.countFrom(sent)
 	// The response to the claim may have been delayed, which made the limit seem later than it is.
+	// A small correction is ignored, so that the job's context ends by its own deadline.
 	if serverTime != nil && l.grant.DeadlineAt != nil {
-		if at := now.Add(l.grant.DeadlineAt.Sub(*serverTime) - l.notice); at.Before(l.timeUp) {
+		if at := now.Add(l.grant.DeadlineAt.Sub(*serverTime) - l.notice); at.Before(l.timeUp.Add(-l.notice / 2)) {
 			l.timeUp = at
 		}
 	}
@@ -97,7 +111,8 @@ func (l *lease) renewed(result api.ReportResult, serverTime *time.Time, sent, no
 }
 
 func (l *lease) stop(reason string) {
-	if l.job.stopReason.CompareAndSwap(nil, &reason) && l.cancel != nil {
+	// A context whose deadline has passed ends by itself, with context.DeadlineExceeded.
+	if l.job.stopReason.CompareAndSwap(nil, &reason) && l.cancel != nil && !l.job.isTimeUp() {
 		l.cancel()
 	}
 }
@@ -105,13 +120,18 @@ func (l *lease) stop(reason string) {
 func (l *lease) stopAt() (time.Time, string) {
 	ending := l.deadline.Add(-l.grace)
 	if !l.timeUp.IsZero() && l.timeUp.Before(ending) {
-		return l.timeUp, "the attempt's time is up"
+		return l.timeUp, timeIsUp
 	}
 	return ending, "the lease could not be renewed and was about to end"
 }
 
+func (l *lease) isOver(now time.Time) bool {
+	return l.job.StopReason() != "" || !now.Before(l.deadline)
+}
+
 func (l *lease) wantsRenewal(now time.Time) bool {
-	return !l.isLost && !l.isSent && now.Before(l.deadline)
+	isReleasedUnconfirmed := !l.isConfirmed && l.report.Action != ""
+	return !l.isLost && !l.isSent && !isReleasedUnconfirmed && now.Before(l.deadline)
 }
 
 // leases has what a worker holds, from grant to report, and decides how many more it should claim. It does no I/O.
@@ -134,16 +154,15 @@ func (s *leases) wanted() int {
 	return least(greatest(s.slots+s.prefetch-s.running-len(s.waiting), 0), itemsMax)
 }
 
-// next takes a job that can start, or returns nil.
+// next takes a job that can start, or returns nil. A job that awaits its confirmation keeps its turn.
 func (s *leases) next(now time.Time) *lease {
-	for i := 0; i < len(s.waiting) && s.running < s.slots; {
-		l := s.waiting[i]
-		isOver := l.job.StopReason() != "" || !now.Before(l.deadline)
+	for len(s.waiting) > 0 && s.running < s.slots {
+		l := s.waiting[0]
+		isOver := l.isOver(now)
 		if !l.isConfirmed && !isOver {
-			i++
-			continue
+			break
 		}
-		s.waiting = append(s.waiting[:i], s.waiting[i+1:]...)
+		s.waiting = s.waiting[1:]
 		if !isOver {
 			s.running++
 			return l
@@ -169,21 +188,21 @@ func (s *leases) finish(l *lease, report api.ReportItem, took time.Duration) {
 
 // endStalledPrefetch releases the jobs that wait for a slot if one of them should not wait any longer.
 // Prefetch resumes when short jobs have brought the average down again.
-func (s *leases) endStalledPrefetch(now time.Time) {
-	for _, l := range s.waiting {
-		if l.isConfirmed && (!l.canWait || now.Sub(l.readyAt) >= waitMax) {
+func (s *leases) endStalledPrefetch(now time.Time, freeSlots int) {
+	for _, l := range s.waiting[least(freeSlots, len(s.waiting)):] {
+		if !l.canWait || l.isConfirmed && now.Sub(l.readyAt) >= waitMax {
 			s.duration, s.prefetch = greatest(s.duration, waitMax), 0
-			s.releaseWaiting("the job was prefetched, but no worker slot became free")
+			s.releaseWaiting(freeSlots, "the job was prefetched, but no worker slot became free")
 			return
 		}
 	}
 }
 
-func (s *leases) releaseWaiting(reason string) {
-	for _, l := range s.waiting {
+func (s *leases) releaseWaiting(kept int, reason string) {
+	for _, l := range s.waiting[kept:] {
 		s.queueReport(l, released(reason, nil))
 	}
-	s.waiting = nil
+	s.waiting = s.waiting[:kept]
 }
 
 func (s *leases) queueReport(l *lease, report api.ReportItem) {
@@ -210,7 +229,8 @@ func (s *leases) queueReport(l *lease, report api.ReportItem) {
 func takeReports(from *[]*lease) (taken []*lease) {
 	for size := 0; len(*from) > 0 && len(taken) < itemsMax && size < bytesMax; *from = (*from)[1:] {
 		l := (*from)[0]
-		l.isSent, taken = true, append(taken, l)
+		stopAt, _ := l.stopAt()
+		l.isSent, l.reportBy, taken = true, stopAt.Add(-l.length/3), append(taken, l)
 		if size += len(l.report.Result) + l.job.output.requestBytes(); l.report.Error != nil {
 			size += messageBytesMax + len(l.report.Error.Details)
 		}
@@ -242,7 +262,6 @@ func (s *leases) checkTimers(now time.Time) time.Time {
 
 // dueRenewals returns the leases for one request if any is due. Those that are due soon travel along.
 func (s *leases) dueRenewals(now time.Time) []*lease {
-	const renewalsMax = 400 // their progress values fit into one request
 	var due, soon []*lease
 	for _, l := range s.held {
 		if left := l.renewAt.Sub(now); l.wantsRenewal(now) && left <= 0 {

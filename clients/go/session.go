@@ -2,16 +2,16 @@ package punctual
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 
 	"punctual/api"
 )
 
-// session is one Worker.Run. Its loop alone changes the state. Requests and handlers run in other goroutines and send
+// session is one Worker.Run, or its part for one bulk task. Its loop alone changes the state. Requests and handlers run in other goroutines and send
 // their outcome to the loop as a function. At most one claim, one report, one report with large logs, one
 // renewal and one log request are in flight.
 type session struct {
@@ -22,6 +22,10 @@ type session struct {
 	claimBody api.Claim
 	base      context.Context
 	events    chan func()
+	ended     chan struct{}
+	drainAll  func()     // the worker's other sessions too
+	bulk      *bulkCalls // nil unless this session serves a bulk task
+	renewing  sync.Mutex // held during a renewal, so that older progress never overwrites newer
 
 	requestID                                 string
 	cancelClaim                               context.CancelFunc // not nil while a claim is in flight
@@ -30,12 +34,16 @@ type session struct {
 	isReportingLargeLogs                      bool
 	isDraining, isAnnouncing                  bool
 	claimAt, reportAt, timersAt, stopJobsAt   time.Time
-	logsAt                                    time.Time // zero while no job runs
+	isPrefetching                             bool      // the claim with this request id asks for more than the free slots
+	isConnected                               bool      // the latest claim or renewal succeeded
+	logsAt, progressAt                        time.Time // zero while no job runs
+	unauthenticatedSince                      time.Time
 	claimBackoff, reportBackoff, renewBackoff backoff
 	failure                                   error
 }
 
 func (s *session) run(shutdown <-chan struct{}) error {
+	defer close(s.ended)
 	for {
 		select {
 		case <-shutdown:
@@ -53,7 +61,7 @@ func (s *session) run(shutdown <-chan struct{}) error {
 			return s.failure
 		}
 		wait := s.timersAt.Sub(now)
-		for _, at := range []time.Time{s.claimAt, s.reportAt, s.stopJobsAt, s.logsAt} {
+		for _, at := range []time.Time{s.claimAt, s.reportAt, s.stopJobsAt, s.logsAt, s.progressAt, deref(s.bulk).startAt} {
 			if at.After(now) {
 				wait = least(wait, at.Sub(now))
 			}
@@ -75,26 +83,34 @@ func (s *session) run(shutdown <-chan struct{}) error {
 // step starts whatever is due.
 func (s *session) step(now time.Time) {
 	if s.isDraining {
-		s.releaseWaiting("the worker is stopping")
+		s.releaseWaiting(0, "the worker is stopping")
 	}
 	if !s.stopJobsAt.IsZero() && !now.Before(s.stopJobsAt) {
 		for _, l := range s.held {
 			l.stop(workerStopped)
 		}
 	}
+	s.noticeProgress(now)
 	areTimersDue := !now.Before(s.timersAt)
 	if areTimersDue {
 		s.timersAt = s.checkTimers(now)
 	}
-	for l := s.next(now); l != nil; l = s.next(now) {
-		s.start(l, now)
+	if s.bulk != nil {
+		s.startBulkCall(now)
+	} else {
+		for l := s.next(now); l != nil; l = s.next(now) {
+			s.start(l, now)
+		}
 	}
 	if areTimersDue {
-		s.endStalledPrefetch(now)
+		s.endStalledPrefetch(now, s.freeSlots())
+	}
+	if s.running > 0 && s.progressAt.IsZero() {
+		s.progressAt = now.Add(progressInterval)
 	}
 	mayClaim := !s.isDraining && !now.Before(s.claimAt)
 	// Without this limit, a server that grants leases but fails on reports would fill the memory.
-	if mayClaim && s.cancelClaim == nil && s.wanted() > 0 && len(s.finished) < s.slots+s.prefetchMax+itemsMax {
+	if mayClaim && s.cancelClaim == nil && s.claimSize() > 0 && len(s.finished) < s.slots+s.prefetchMax+itemsMax {
 		s.claim(now)
 	}
 	claimWillCarry := mayClaim && !s.isPolling && (s.cancelClaim != nil || len(s.waiting) > 0)
@@ -120,16 +136,41 @@ func (s *session) step(now time.Time) {
 	}
 }
 
+func (s *session) freeSlots() int {
+	if s.bulk != nil {
+		return s.bulk.MaxSize * least(s.Slots-s.bulk.running, 1)
+	}
+	return s.slots - s.running
+}
+
+func (s *session) claimSize() int {
+	if s.bulk != nil {
+		return s.freeSlots() - len(s.waiting)
+	}
+	return s.wanted()
+}
+
 func (s *session) start(l *lease, now time.Time) {
 	var ctx context.Context
-	ctx, l.cancel = context.WithCancel(WithJob(s.base, l.job))
+	l.job.timeUp = l.timeUp
+	ctx, l.cancel = withOptionalDeadline(WithJob(s.base, l.job), l.timeUp)
 	go runHandler(ctx, s.handler, l.job, s.Logger, func(report api.ReportItem) {
 		took := time.Since(now)
 		s.events <- func() {
 			l.cancel()
 			s.finish(l, report, took)
+			if s.bulk != nil {
+				s.bulk.finish(l.job.seat.call)
+			}
 		}
 	})
+}
+
+func withOptionalDeadline(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
+	if deadline.IsZero() {
+		return context.WithCancel(ctx)
+	}
+	return context.WithDeadline(ctx, deadline)
 }
 
 func (s *session) drain() {
@@ -137,6 +178,7 @@ func (s *session) drain() {
 		return
 	}
 	s.isDraining, s.isAnnouncing = true, true
+	s.drainAll()
 	if s.ShutdownTimeout != 0 {
 		s.stopJobsAt = time.Now().Add(s.ShutdownTimeout)
 	}
@@ -160,7 +202,12 @@ func (s *session) notify(method, action string) {
 }
 
 func (s *session) post(ctx context.Context, action string, within time.Duration, body, out any) error {
-	return s.client.callOnce(ctx, within, api.Request{Method: http.MethodPost, Path: "/v1/leases:" + action, Body: body}, out)
+	r, err := newRequest(api.Request{Method: http.MethodPost, Path: "/v1/leases:" + action, Body: body})
+	if err != nil {
+		return err
+	}
+	content, err := s.client.try(ctx, r, within)
+	return s.client.asOutage(decodeResponse(content, err, out), len(r.content))
 }
 
 func (s *session) claim(now time.Time) {
@@ -169,10 +216,14 @@ func (s *session) claim(now time.Time) {
 		carried = takeReports(&s.finished)
 	}
 	body := s.claimBody
-	body.RequestID, body.Max, body.Reports = api.Ptr(s.requestID), api.Ptr(int64(s.wanted())), reportsOf(carried)
+	body.RequestID, body.Max, body.Reports = api.Ptr(s.requestID), api.Ptr(int64(s.claimSize())), reportsOf(carried)
+	if s.isPrefetching = s.isPrefetching || s.claimSize()+len(s.waiting) > s.freeSlots(); s.isPrefetching {
+		body.StartConfirmationMS = api.Ptr(least(confirmationTime, s.Lease).Milliseconds())
+	}
 	// A claim with reports does not wait for work, so their acknowledgement is never delayed.
 	body.WaitMS = new(int64)
-	if s.isPolling = carried == nil; s.isPolling {
+	// Nor does a claim whose response the readiness check waits for.
+	if s.isPolling = carried == nil; s.isPolling && (s.isConnected || s.HealthListen == "") {
 		*body.WaitMS = least(20*time.Second, s.Lease/3).Milliseconds()
 	}
 	ctx, cancel := context.WithCancel(s.base)
@@ -181,7 +232,10 @@ func (s *session) claim(now time.Time) {
 		defer cancel()
 		body.Logs = logsOf(carried)
 		var response api.ClaimResult
-		err := s.post(ctx, "claim", 5*time.Second, body, &response)
+		err := s.sendLastProgress(carried)
+		if err == nil {
+			err = s.post(ctx, "claim", 5*time.Second, body, &response)
+		}
 		if err != nil && !isUnavailable(err) && carried != nil {
 			s.sendReports(carried, body.Reports) // one of them may be the cause
 			s.events <- func() { s.cancelClaim = nil }
@@ -193,9 +247,13 @@ func (s *session) claim(now time.Time) {
 
 func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimResult, err error) {
 	now := time.Now()
-	s.cancelClaim, s.isPolling = nil, false
+	s.cancelClaim, s.isPolling, s.isConnected = nil, false, err == nil
 	switch {
-	case isUnavailable(err):
+	case s.hasGivenUpOnToken(err, now):
+		s.retryReports(carried, now)
+		s.failure = deref(unavailable(err)).rejection
+		s.drain()
+	case isUnavailable(err) || isForeign(err) && s.client.hasReached.Load():
 		// The request id stays: if the claim arrived, the server returns the same leases.
 		if s.claimAt = now.Add(s.claimBackoff.next(retryAfter(err))); !s.isDraining {
 			s.Logger.Printf("%v; cannot claim jobs, trying again", err)
@@ -214,10 +272,14 @@ func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimRe
 		}
 		for _, grant := range response.Leases {
 			if l := newLease(grant, response.ServerTime, sent, now, s.StopGrace); s.held[l.leaseKey] == nil {
+				if s.isPrefetching {
+					l.prefetched(now, s.StopGrace)
+				}
 				s.held[l.leaseKey], s.waiting = l, append(s.waiting, l)
 				l.job.output.isClosed = !response.AcceptsLogs
 			}
 		}
+		s.isPrefetching = false
 		s.acknowledge(carried, response.Reports, response.Drain)
 	}
 }
@@ -241,7 +303,10 @@ func (s *session) report(taken []*lease, isInFlight *bool) {
 func (s *session) sendReports(taken []*lease, reports []api.ReportItem) {
 	var response api.ReportResults
 	body := api.ReportLeases{WorkerID: s.ID, Leases: reports, Logs: logsOf(taken)}
-	err := s.post(s.base, "report", tryTimeMax, body, &response)
+	err := s.sendLastProgress(taken)
+	if err == nil {
+		err = s.post(s.base, "report", tryTimeMax, body, &response)
+	}
 	if half := len(taken) / 2; isBadContent(err) && half > 0 {
 		s.sendReports(taken[:half], reports[:half])
 		s.sendReports(taken[half:], reports[half:])
@@ -256,13 +321,16 @@ func (s *session) sendReports(taken []*lease, reports []api.ReportItem) {
 		reports = []api.ReportItem{withoutUserData(reports[0])}
 		err = s.post(s.base, "report", tryTimeMax, api.ReportLeases{WorkerID: s.ID, Leases: reports}, &response)
 	}
+	if err == nil && len(response.Results) != len(taken) {
+		err = errors.New("punctual: the response does not have a result for each report")
+	}
 	s.events <- func() {
 		var refused *RefusedError
 		switch {
 		case err == nil:
 			s.reportBackoff = 0
 			s.acknowledge(taken, response.Results, response.Drain)
-		case errors.As(err, &refused) && refused.Status/100 == 4:
+		case errors.As(err, &refused) && refused.Status/100 == 4 && !isForeign(err):
 			s.Logger.Printf("%v; the server rejected the outcomes of %d jobs, so they may run again", err, len(taken))
 			s.acknowledge(taken, nil, false)
 		default:
@@ -297,73 +365,4 @@ func (s *session) acknowledge(taken []*lease, results []api.ReportResult, mustDr
 	if mustDrain {
 		s.drain()
 	}
-}
-
-func (s *session) renew(due []*lease) {
-	s.isRenewing = true
-	shortest := s.Lease
-	for _, l := range due {
-		shortest = least(shortest, l.length)
-	}
-	go func() {
-		s.sendRenewals(due, greatest(shortest/6, 150*time.Millisecond)) // leaves time for several tries
-		s.events <- func() { s.isRenewing, s.timersAt = false, time.Now() }
-	}()
-}
-
-// sendRenewals runs outside the loop. If the server rejects a progress value, halving finds it, and only it is dropped.
-func (s *session) sendRenewals(due []*lease, within time.Duration) {
-	body, progress, hasProgress := api.RenewLeases{WorkerID: s.ID}, make([]*json.RawMessage, len(due)), false
-	for i, l := range due {
-		progress[i] = l.job.progress.Load()
-		hasProgress = hasProgress || progress[i] != nil
-		body.Leases = append(body.Leases, api.RenewItem{
-			ExecutionID: l.executionID, Attempt: l.attempt, FencingToken: l.fencingToken, Progress: deref(progress[i]),
-		})
-	}
-	var response api.ReportResults
-	sent := time.Now()
-	err := s.post(s.base, "renew", within, body, &response)
-	if half := len(due) / 2; isBadContent(err) && hasProgress && half > 0 {
-		s.sendRenewals(due[:half], within)
-		s.sendRenewals(due[half:], within)
-		return
-	}
-	if isBadContent(err) && hasProgress {
-		s.Logger.Printf("%v; dropping the progress value of %s", err, due[0].executionID)
-		body.Leases[0].Progress, sent = nil, time.Now()
-		err = s.post(s.base, "renew", within, body, &response)
-	}
-	if err == nil && len(response.Results) != len(due) {
-		err = errors.New("punctual: the response does not have a result for each lease")
-	}
-	s.events <- func() {
-		now := time.Now()
-		if s.timersAt = now; err != nil {
-			s.Logger.Printf("%v; cannot renew the leases of %d jobs, trying again", err, len(due))
-			pause := s.renewBackoff.next(retryAfter(err))
-			for _, l := range due {
-				l.renewAt = now.Add(least(pause, l.length/6))
-			}
-			return
-		}
-		s.renewBackoff = 0
-		for i, l := range due {
-			l.job.progress.CompareAndSwap(progress[i], nil)
-			l.renewed(response.Results[i], response.ServerTime, sent, now)
-		}
-	}
-}
-
-func isUnavailable(err error) bool { return errors.As(err, new(*UnavailableError)) }
-
-func retryAfter(err error) time.Duration {
-	failure := &UnavailableError{}
-	errors.As(err, &failure)
-	return failure.retryAfter
-}
-
-func isBadContent(err error) bool {
-	var refused *RefusedError
-	return errors.As(err, &refused) && (refused.Status == 400 || refused.Status == 413 || refused.Status == 422)
 }

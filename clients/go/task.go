@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"reflect"
 	"time"
 
 	"punctual/api"
@@ -19,19 +20,30 @@ type Options struct {
 	MaxAttempts    int               // including the first attempt
 	Retry          *api.RetryPolicy  // the rest of the retry policy
 	Timeout        time.Duration     // the time limit of each attempt
-	ConcurrencyKey string            // limits how many executions with this key run at once
+	ConcurrencyKey string            // jobs with this key share its limits; see KeyLimit
 	Labels         map[string]string // to find the execution by
 	Requires       map[string]string // labels that a worker must have
 	Delay          time.Duration
 	RunAt          time.Time
 	UniqueKey      string         // at most one open execution has this key
-	OnConflict     api.OnConflict // if the unique key is taken; by default the handle is that of the existing execution
+	OnConflict     api.OnConflict // default: the handle of this task's job that holds the key, or an error if another task's does
 	IdempotencyKey string         // enqueueing again with this key within 24 hours returns the first execution
 	ExecutionID    string
 	After          []string // ids of executions that must succeed first
 	Batch          *Batch   // adds the job to this batch
 	Tenant         string
 	Traceparent    string // W3C trace context, which the handler finds in Job.Traceparent
+
+	ExpiresAfter time.Duration // the job expires if no worker has started it this long after it is due
+	RunIf        api.RunIf     // how the executions in After must end; default: all succeeded
+	UniqueByArgs bool          // without a UniqueKey, derives one from the task's name and the arguments
+	// KeyLimit and KeyRate set the limits of the ConcurrencyKey, which otherwise has only those that an operator gave it.
+	// Changing a key's limits needs the operator role.
+	KeyLimit int       // the key's slots: how many jobs run at once
+	KeyRate  *api.Rate // how often a job may start
+	KeySlots int       // how many of the key's slots this job takes; default: 1
+	// SkipValueCheck sends arguments and results as encoding/json writes them, even if they do not decode to the same value.
+	SkipValueCheck bool
 }
 
 func (o Options) over(base Options) Options {
@@ -49,6 +61,9 @@ func (o Options) over(base Options) Options {
 	o.UniqueKey, o.OnConflict = or(o.UniqueKey, base.UniqueKey), or(o.OnConflict, base.OnConflict)
 	o.IdempotencyKey, o.ExecutionID = or(o.IdempotencyKey, base.IdempotencyKey), or(o.ExecutionID, base.ExecutionID)
 	o.Traceparent, o.Batch = or(o.Traceparent, base.Traceparent), or(o.Batch, base.Batch)
+	o.ExpiresAfter, o.RunIf = or(o.ExpiresAfter, base.ExpiresAfter), or(o.RunIf, base.RunIf)
+	o.KeyLimit, o.KeyRate, o.KeySlots = or(o.KeyLimit, base.KeyLimit), or(o.KeyRate, base.KeyRate), or(o.KeySlots, base.KeySlots)
+	o.UniqueByArgs, o.SkipValueCheck = o.UniqueByArgs || base.UniqueByArgs, o.SkipValueCheck || base.SkipValueCheck
 	return o
 }
 
@@ -66,20 +81,21 @@ func (o Options) body(kind string, payload json.RawMessage) api.SubmitExecution 
 	body := api.SubmitExecution{
 		Kind: &kind, Payload: payload, Queue: optional(o.Queue), Priority: o.Priority, Retry: o.Retry,
 		ConcurrencyKey: optional(o.ConcurrencyKey), Labels: o.Labels, Requires: o.Requires,
-		ExecutionID: optional(o.ExecutionID), After: o.After,
+		ExecutionID: optional(o.ExecutionID), After: o.After, RunIf: optional(o.RunIf), KeySlots: optional(int64(o.KeySlots)),
 	}
 	if o.MaxAttempts != 0 {
 		retry := deref(o.Retry)
 		retry.MaxAttempts, body.Retry = api.Ptr(int64(o.MaxAttempts)), &retry
 	}
-	if o.Timeout != 0 {
-		body.Timeouts = &api.Timeouts{Attempt: Span(o.Timeout)}
-	}
+	body.Timeouts = optional(api.Timeouts{Attempt: optionalSpan(o.Timeout), Start: optionalSpan(o.ExpiresAfter)})
 	if o.Delay != 0 {
 		body.Delay = Span(o.Delay)
 	}
 	if !o.RunAt.IsZero() {
 		body.DueAt = api.Ptr(o.RunAt.UTC().Truncate(time.Millisecond))
+	}
+	if o.UniqueKey == "" && o.UniqueByArgs {
+		o.UniqueKey = keyOfArgs(kind, payload)
 	}
 	if o.UniqueKey != "" {
 		body.Unique = &api.Unique{Key: o.UniqueKey, OnConflict: api.Ptr(or(o.OnConflict, api.OnConflictReturnExisting))}
@@ -96,6 +112,13 @@ func (o Options) bodyInOwnQueue(kind string, payload json.RawMessage) *api.Submi
 // Span converts a duration for a field of package api. It is rounded to milliseconds, and a negative one becomes zero.
 func Span(duration time.Duration) *api.Span {
 	return api.Ptr(api.Span(fmt.Sprintf("%dms", greatest(duration, 0).Round(time.Millisecond).Milliseconds())))
+}
+
+func optionalSpan(duration time.Duration) *api.Span {
+	if duration == 0 {
+		return nil
+	}
+	return Span(duration)
 }
 
 // Task ties a name and default options to the types of the arguments and the result, which are stored as JSON.
@@ -119,47 +142,83 @@ func (t Task[Args, Result]) With(options Options) Task[Args, Result] {
 }
 
 // Enqueue stores an execution of the task and returns when it is durable. Concurrent calls share batch requests.
+// If the handler would not get the same arguments, the error wraps a [*ValueError].
 func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Args) (*Handle[Result], error) {
-	payload, err := encode(args)
+	payload, err := t.payload(args)
 	if err != nil {
 		return nil, fmt.Errorf("punctual: cannot enqueue %s: %w", t.name, err)
 	}
 	handle := t.Handle(client, "")
-	header := http.Header{"Prefer": {"return=minimal"}, "Idempotency-Key": {t.defaults.IdempotencyKey}}
+	if err := client.limitKey(ctx, handle.Tenant, t.defaults); err != nil {
+		return nil, err
+	}
+	body := t.defaults.body(t.name, payload)
+	header := http.Header{"Idempotency-Key": {t.defaults.IdempotencyKey}}
+	needsKind := body.Unique != nil && t.defaults.OnConflict == ""
+	if !needsKind {
+		header.Set("Prefer", "return=minimal")
+	}
 	if t.defaults.Traceparent != "" {
 		header.Set("Traceparent", t.defaults.Traceparent)
 	}
 	var response struct {
-		ID string `json:"execution_id"`
+		ID   string  `json:"execution_id"`
+		Kind *string `json:"kind"`
 	}
 	path := "/v1/tenants/" + url.PathEscape(handle.Tenant) + "/executions"
-	request := api.Request{Method: http.MethodPost, Path: path, Header: header, Body: t.defaults.body(t.name, payload)}
+	request := api.Request{Method: http.MethodPost, Path: path, Header: header, Body: body}
 	if batch := t.defaults.Batch; batch != nil {
 		request.Query, request.Body = batch.query(), t.defaults.bodyInOwnQueue(t.name, payload)
 	}
 	if err := client.Call(ctx, request, &response); err != nil {
 		return nil, err
 	}
+	if needsKind && response.Kind != nil && *response.Kind != t.name {
+		return nil, heldByOtherTask(t.name, body.Unique.Key, response.ID, *response.Kind)
+	}
 	handle.ID = response.ID
 	return handle, nil
 }
 
+// payload encodes the arguments at once, so that later changes to them do not reach the job.
+func (t Task[Args, Result]) payload(args Args) (json.RawMessage, error) {
+	if err := t.defaults.check(); err != nil {
+		return nil, err
+	}
+	if t.defaults.SkipValueCheck {
+		return encode(args)
+	}
+	return encodeIntact("args", reflect.ValueOf(&args).Elem())
+}
+
+func (t Task[Args, Result]) tenant(client *Client) string {
+	return or(t.defaults.Tenant, deref(t.defaults.Batch).Tenant, client.tenant)
+}
+
 // Handle returns the handle of an execution that was enqueued earlier.
 func (t Task[Args, Result]) Handle(client *Client, executionID string) *Handle[Result] {
-	return &Handle[Result]{ID: executionID, Tenant: or(t.defaults.Tenant, deref(t.defaults.Batch).Tenant, client.tenant), client: client}
+	return &Handle[Result]{ID: executionID, Tenant: t.tenant(client), client: client}
 }
 
 // Register makes the worker run the task with this function. Call it before [Worker.Run].
 func (t Task[Args, Result]) Register(worker *Worker, work func(ctx context.Context, job *Job, args Args) (Result, error)) {
-	worker.taskQueues[or(t.defaults.Queue, "default")] = true
+	worker.serve(t.name, t.defaults.Queue)
 	worker.Register(t.name, func(ctx context.Context, job *Job) (any, error) {
-		var args Args
-		// This error is retried, because during a deploy a newer worker may understand the payload.
-		if err := decode(job.Payload, &args); err != nil {
-			return nil, fmt.Errorf("the payload of %s does not match %T: %w", t.name, args, err)
+		args, err := t.receive(job)
+		if err != nil {
+			return nil, err
 		}
 		return work(ctx, job, args)
 	})
+}
+
+// receive returns the job's arguments. Its error is retried, because during a deploy a newer worker may understand them.
+func (t Task[Args, Result]) receive(job *Job) (args Args, err error) {
+	job.checksResult.Store(!t.defaults.SkipValueCheck)
+	if err = decode(job.Payload, &args); err != nil {
+		err = fmt.Errorf("the payload of %s does not match %T: %w", t.name, args, err)
+	}
+	return args, err
 }
 
 // ParentResult returns this task's result for a job that ran after it. The parent is a schedule id, or an execution id
@@ -180,7 +239,7 @@ func (t Task[Args, Result]) ParentResult(job *Job, parent string) (result Result
 	return result, fmt.Errorf("punctual: job %s did not run after %s", job.ExecutionID, parent)
 }
 
-// ErrResultUnavailable means that a task succeeded, but its result was too large or was not JSON.
+// ErrResultUnavailable means that a task succeeded, but its result was too large or would not arrive intact.
 var ErrResultUnavailable = errors.New("punctual: the task succeeded, but its result was not stored")
 
 // TaskFailedError means that an execution ended without success.

@@ -82,3 +82,12 @@ func filter[T any](values []T, keep func(T) bool) (kept []T) {
 	}
 	return kept
 }
+
+func firstError(errs ...error) error {
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -39,6 +39,15 @@ type WorkerConfig struct {
 	ID string
 	// Logger defaults to the standard logger.
 	Logger Logger
+	// HandleSignals makes SIGTERM and SIGINT drain the worker. Default: true, unless the program has used package os/signal
+	// to receive signals before Run.
+	HandleSignals *bool
+	// HealthListen is a host:port on which the worker serves /healthz and /readyz. Default: PUNCTUAL_HEALTH_LISTEN, else none.
+	HealthListen string
+	// App names the program. Periodic tasks need it: their schedules are named APP.NAME.
+	App string
+	// NoSync keeps Run from writing the schedules of periodic tasks; see [Worker.SyncSchedules].
+	NoSync bool
 }
 
 // Worker runs handlers for the jobs of some queues, each job in a goroutine of its own.
@@ -47,7 +56,9 @@ type Worker struct {
 	config     WorkerConfig
 	handlers   map[string]Handler
 	middleware []func(Handler) Handler
-	taskQueues map[string]bool
+	queuesOf   map[string][]string // by task
+	bulkTasks  map[string]BulkOptions
+	periodic   []*declaration
 }
 
 // NewWorker returns a worker without handlers.
@@ -57,10 +68,14 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 	config.Slots, config.Lease = or(config.Slots, 1), or(config.Lease, 30*time.Second)
 	config.StopGrace = greatest(or(config.StopGrace, 5*time.Second), 0)
 	config.Prefetch = greatest(or(config.Prefetch, least(16*config.Slots, 256)), 0)
+	config.HealthListen = or(config.HealthListen, os.Getenv("PUNCTUAL_HEALTH_LISTEN"))
 	if config.Logger == nil {
 		config.Logger = log.Default()
 	}
-	return &Worker{client: client, config: config, handlers: map[string]Handler{}, taskQueues: map[string]bool{}}
+	return &Worker{
+		client: client, config: config,
+		handlers: map[string]Handler{}, queuesOf: map[string][]string{}, bulkTasks: map[string]BulkOptions{},
+	}
 }
 
 // ID returns the worker's name on the server.
@@ -75,13 +90,18 @@ func (w *Worker) Register(kind string, handler Handler) {
 	w.handlers[kind] = handler
 }
 
+func (w *Worker) serve(task, queue string) {
+	w.queuesOf[task] = append(w.queuesOf[task], or(queue, "default"))
+}
+
 // Use adds middleware around every handler. The first is outermost.
 func (w *Worker) Use(middleware ...func(next Handler) Handler) {
 	w.middleware = append(w.middleware, middleware...)
 }
 
-// Run works until the context ends or an operator drains the worker. It then finishes the running jobs, signs off and
-// returns nil. It waits out an unreachable cluster, but returns the error if the server rejects its claims.
+// Run works until the context ends, a signal arrives (see WorkerConfig.HandleSignals) or an operator drains the worker.
+// It then finishes the running jobs, signs off and returns nil. It waits out an unreachable cluster and a failing proxy,
+// but returns the error if the server rejects its claims or its periodic tasks.
 //
 // The contexts of jobs have the values of ctx, but do not end with it: see WorkerConfig.ShutdownTimeout.
 func (w *Worker) Run(ctx context.Context) error {
@@ -91,16 +111,64 @@ func (w *Worker) Run(ctx context.Context) error {
 	if w.config.Slots < 1 || w.config.Lease < time.Second || w.config.Lease > 24*time.Hour {
 		return errors.New("punctual: Slots must be 1 or more, and Lease must be between 1 s and 24 h")
 	}
+	if err := w.checkPeriodic(); err != nil {
+		return err
+	}
+	running, drain := context.WithCancel(ctx)
+	defer drain()
+	sessions := w.sessions(valuesOf{ctx}, drain)
+	stopServing, err := serveHealth(running, w.config.HealthListen, sessions)
+	if err != nil {
+		return err
+	}
+	defer stopServing()
+	defer drainOnSignal(ctx, w.config.HandleSignals, drain)()
+	ended := make(chan error)
+	for _, s := range sessions {
+		go func(s *session) { ended <- s.run(running.Done()) }(s)
+	}
+	if err = w.keepInSync(running); err != nil {
+		drain()
+	}
+	for range sessions {
+		err = firstError(err, <-ended)
+	}
+	return err
+}
+
+// sessions gives each bulk task a session of its own, because one claim cannot ask for many jobs of one kind and few of others.
+func (w *Worker) sessions(base context.Context, drain func()) (all []*session) {
+	handler := w.chain()
+	add := func(kinds []string) *session {
+		s := &session{
+			WorkerConfig: w.config, client: w.client, handler: handler, claimBody: w.claimBody(kinds), base: base,
+			leases: leases{slots: w.config.Slots, prefetchMax: w.config.Prefetch, held: map[leaseKey]*lease{}},
+			events: make(chan func(), 64), requestID: randomID(), drainAll: drain, ended: make(chan struct{}),
+		}
+		if len(all) > 0 {
+			s.ID = fmt.Sprintf("%.190s-bulk-%d", s.ID, len(all))
+		}
+		s.claimBody.WorkerID, all = s.ID, append(all, s)
+		return s
+	}
+	if kinds := filter(sortedKeys(w.handlers), func(kind string) bool { return w.bulkTasks[kind].MaxSize == 0 }); kinds != nil {
+		add(kinds)
+	}
+	for _, kind := range sortedKeys(w.bulkTasks) {
+		s := add([]string{kind})
+		s.bulk = &bulkCalls{BulkOptions: w.bulkTasks[kind]}
+		s.slots, s.prefetchMax = s.Slots*s.bulk.MaxSize, 0
+	}
+	return all
+}
+
+// chain returns the handlers inside the middleware.
+func (w *Worker) chain() Handler {
 	handler := Handler(w.dispatch)
 	for i := len(w.middleware) - 1; i >= 0; i-- {
 		handler = w.middleware[i](handler)
 	}
-	s := &session{
-		WorkerConfig: w.config, client: w.client, handler: handler, claimBody: w.claimBody(), base: valuesOf{ctx},
-		leases: leases{slots: w.config.Slots, prefetchMax: w.config.Prefetch, held: map[leaseKey]*lease{}},
-		events: make(chan func(), 64), requestID: randomID(),
-	}
-	return s.run(ctx.Done())
+	return handler
 }
 
 func (w *Worker) dispatch(ctx context.Context, job *Job) (any, error) {
@@ -113,18 +181,22 @@ func (w *Worker) dispatch(ctx context.Context, job *Job) (any, error) {
 }
 
 // claimBody has the fields that all claims share.
-func (w *Worker) claimBody() api.Claim {
+func (w *Worker) claimBody(kinds []string) api.Claim {
 	const kindsMax = 256
-	claim := api.Claim{
-		WorkerID: w.config.ID, Queues: w.config.Queues, Labels: w.config.Labels, LeaseMS: api.Ptr(w.config.Lease.Milliseconds()),
-	}
+	claim := api.Claim{Queues: w.config.Queues, Labels: w.labels(), LeaseMS: api.Ptr(w.config.Lease.Milliseconds())}
 	if len(claim.Queues) == 0 {
-		if claim.Queues = sortedKeys(w.taskQueues); claim.Queues == nil {
+		queues := map[string]bool{}
+		for _, kind := range kinds {
+			for _, queue := range w.queuesOf[kind] {
+				queues[queue] = true
+			}
+		}
+		if claim.Queues = sortedKeys(queues); claim.Queues == nil {
 			claim.Queues = []string{"default"}
 		}
 	}
-	if w.handlers[""] == nil && len(w.handlers) <= kindsMax {
-		claim.Kinds = sortedKeys(w.handlers)
+	if kinds[0] != "" && len(kinds) <= kindsMax {
+		claim.Kinds = kinds
 	}
 	return claim
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -29,19 +30,33 @@ func main() {
 }
 
 type work struct {
-	MS   int64 `json:"work_ms"`
-	Fail bool  `json:"fail"`
+	MS       int64           `json:"work_ms"`
+	Fail     bool            `json:"fail"`
+	GiveBack bool            `json:"give_back"`
+	Block    bool            `json:"block"`
+	Progress json.RawMessage `json:"progress"`
 }
 
 func run(ctx context.Context, job *punctual.Job, args work) (any, error) {
 	note("begin", job)
 	check(job.SetProgress("working"))
+	if args.Progress != nil {
+		if err := job.SetProgress(args.Progress); err != nil {
+			log.Print(err)
+		}
+	}
+	if args.Block {
+		ctx = context.Background()
+	}
 	select {
 	case <-ctx.Done():
 		note("stop", job)
 		return nil, ctx.Err()
 	case <-time.After(time.Duration(args.MS) * time.Millisecond):
 		note("end", job)
+	}
+	if args.GiveBack {
+		return nil, punctual.GiveBack(0)
 	}
 	if args.Fail {
 		return nil, errors.New("the payload asks for a failure")
