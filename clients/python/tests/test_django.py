@@ -195,6 +195,15 @@ def test_the_worker_finds_a_task_outside_a_tasks_module(site):
     assert finished(importlib.import_module("shop.emails").outside_tasks_module.enqueue()).return_value == "found"
 
 
+def test_enqueueing_warns_about_a_task_that_workers_may_not_find(site, caplog):
+    stray = importlib.import_module("outside_any_app").stray
+    with with_options(site, IMPORTS=["outside_any_app"]):
+        stray.enqueue()
+    assert "IMPORTS" not in caplog.text
+    stray.enqueue()
+    assert "outside_any_app.stray; add its module to IMPORTS" in caplog.text
+
+
 def test_a_broken_connection_does_not_reach_the_next_job(site, shop):
     for task in (shop.query, shop.query_async):
         assert [finished(task.enqueue(then_break=True)).return_value for _ in range(2)] == [1, 1]

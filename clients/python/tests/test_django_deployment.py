@@ -48,7 +48,7 @@ def test_a_new_project_follows_the_guide_and_survives_a_restart(postgres, node, 
 
     for line in create.splitlines():
         if not line.startswith(("pip ", "punctual ")):
-            run(*line.split())
+            run(*line.partition("#")[0].split())
     with open(tmp_path / "mysite/settings.py", "a") as file:
         file.write(settings)
     (tmp_path / "shop/tasks.py").write_text(
@@ -155,3 +155,14 @@ def test_reloading_lets_jobs_finish_and_survives_broken_code(node, tmp_path):
         (tmp_path / "signalled").touch()
         assert supervisor.wait(PATIENCE) == 0
         assert finished(last).return_value[0] == "second"
+
+
+def test_the_worker_drains_when_its_supervisor_is_killed(node):
+    with Site(node) as site:
+        from shop import tasks
+
+        supervisor = site.worker("--reload", "--no-sync", stderr=subprocess.PIPE, text=True)
+        assert finished(tasks.echo.enqueue()).status == "SUCCESSFUL"
+        supervisor.kill()
+        # The pipe closes when the worker, which inherited it, has exited.
+        assert re.search(r"worker \S+ stopped", supervisor.communicate(timeout=PATIENCE)[1])

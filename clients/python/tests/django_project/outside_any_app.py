@@ -1,0 +1,6 @@
+from mysite.api import task
+
+
+@task(queue_name="unserved")
+def stray():
+    pass
