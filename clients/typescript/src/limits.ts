@@ -4,6 +4,7 @@ import { refusal } from "./errors.js";
 import { encode, encodeStored, isObject } from "./json.js";
 
 const PAYLOAD_BYTES_MAX = 262_144;
+export const LABELS_MAX = 32;
 const DAY_MS = 86_400_000;
 const NAME = /^[a-z0-9][a-z0-9._-]{0,127}$/;
 const KIND = /^[A-Za-z0-9][\w.:/-]{0,127}$/;
@@ -58,8 +59,8 @@ const list =
 const name = matching(NAME, "must have 1 to 128 characters of a-z, 0-9 and . _ -, and start with a letter or digit");
 
 const labels: Check = (value) => {
-  if (!isObject(value) || Array.isArray(value) || Object.keys(value).length > 32)
-    return "must be an object with at most 32 labels";
+  if (!isObject(value) || Array.isArray(value) || Object.keys(value).length > LABELS_MAX)
+    return `must be an object with at most ${LABELS_MAX} labels`;
   for (const [key, inner] of Object.entries(value)) {
     const problem = key.includes("=") ? 'must not contain "="' : text(1, 63)(key) || text(0, 255)(inner);
     if (problem) return `"${key}" ${problem}`;

@@ -133,8 +133,8 @@ export class Task<Args = void, Result = unknown> {
       throw new TypeError("the outbox sets the idempotency key itself; use uniqueKey or id to avoid duplicates");
     reportUnknown("addToOutbox", options, OUTBOX_OPTIONS);
     const { tenant, outboxTable: table } = this.#host;
-    const handle = await this.#send(args ?? {}, options, async ({ submission, traceparent }) =>
-      this.handle(await insertRow(transaction, { table, tenant, body: submission, traceparent })),
+    const handle = await this.#send(args ?? {}, options, async ({ submission, traceparent }, { needsSameTask }) =>
+      this.handle(await insertRow(transaction, { table, tenant, submission, traceparent, needsSameTask })),
     );
     return handle.id;
   }

@@ -3,9 +3,11 @@ import { randomUUID } from "node:crypto";
 
 import type { SubmitExecution } from "./calls.js";
 import { encode } from "./json.js";
-import { checkSubmission } from "./limits.js";
+import { checkSubmission, LABELS_MAX } from "./limits.js";
 
 const TABLE = "punctual_outbox";
+/** Makes the relay keep a row, with an error, while a job of another task holds its unique key. */
+const SAME_TASK_LABEL = { "punctual.unique": "same-task" };
 
 /** A client of node-postgres, or any object that runs a statement with `$1` parameters in your transaction. */
 export interface Transaction {
@@ -35,14 +37,15 @@ function checked(table: string): string {
 export interface OutboxRow {
   table: string | undefined;
   tenant: string;
-  body: SubmitExecution;
+  submission: SubmitExecution;
   traceparent: string | undefined;
+  needsSameTask: boolean;
 }
 
 /** Returns the id of the future execution. Checks everything before any SQL, because a failed statement aborts the transaction. */
 export async function insertRow(
   transaction: Transaction,
-  { table = TABLE, tenant, body, traceparent }: OutboxRow,
+  { table = TABLE, tenant, submission, traceparent, needsSameTask }: OutboxRow,
 ): Promise<string> {
   if (typeof transaction?.query !== "function")
     throw new TypeError(
@@ -50,7 +53,10 @@ export async function insertRow(
     );
   if ("totalCount" in transaction)
     throw new TypeError("a pool would insert the job outside your transaction; pass the client from pool.connect()");
-  checkSubmission(body);
+  checkSubmission(submission);
+  const { unique, labels } = submission;
+  const isMarked = needsSameTask && unique && Object.keys(labels ?? {}).length < LABELS_MAX;
+  const body = isMarked ? { ...submission, labels: { ...labels, ...SAME_TASK_LABEL } } : submission;
   const id = randomUUID();
   // The casts keep a driver from encoding the JSON text a second time.
   await transaction.query(

@@ -9,13 +9,13 @@ import { isDeepStrictEqual } from "node:util";
 
 import type { SubmitExecution } from "./calls.js";
 import { decode, encode, isObject } from "./json.js";
+import { LABELS_MAX } from "./limits.js";
 import { validate, type StandardSchema } from "./schema.js";
 import { generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
 
 export const TYPES_LABEL = "punctual.types";
 export const WORKER_LABELS = { "punctual.values": "typescript" };
 const LABEL_BYTES_MAX = 255;
-const LABELS_MAX = 32;
 const HEADER = "$punctual.ts";
 const CONTENT = "$value";
 

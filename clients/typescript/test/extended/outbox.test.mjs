@@ -81,11 +81,22 @@ test("a job runs if its transaction commits", { skip: !programs && "PostgreSQL i
       assert.equal(relay.exitCode, null, relay.output);
       return (await connection.query("select from punctual_outbox")).rowCount === 0;
     });
+
+    const holder = await app.task("other", { queue: "unserved" }).enqueue({}, { uniqueKey: "k" });
+    expected.push([await task.addToOutbox(connection, {}, { uniqueKey: "k", traceparent }), traceparent, {}]);
+    const row = await until("the row has an error", async () => {
+      const { rows } = await connection.query("select error from punctual_outbox");
+      assert.equal(rows.length, 1);
+      return rows[0].error && rows[0];
+    });
+    assert.match(row.error, /unique_key_held/);
+    await holder.cancel();
+    await connection.query("update punctual_outbox set send_at = now()");
   } finally {
     connection.release();
     await pool.end();
   }
-  await until("both have run", () => runs.length === 2);
+  await until("all have run", () => runs.length === 3);
   assert.deepEqual(new Set(runs), new Set(expected));
   assert.equal((await client.listExecutions("default", { state: "ready" })).items.length, 0);
 });
