@@ -132,8 +132,6 @@ func TestTheEnvironmentOfTheCLI(t *testing.T) {
 		equal(t, seen, "Bearer ab /v1/tenants/shop/executions")
 	}
 	save("PUNCTUAL_TOKEN_FILE", "two words")
-	equal(t, must(NewClient(Config{})).tokens.current(), "overridden")
-	t.Setenv("PUNCTUAL_TOKEN", "")
 	_, err := NewClient(Config{})
 	contains(t, err, "must contain one token")
 	_, err = NewClient(Config{Servers: []string{"ftp://host"}})

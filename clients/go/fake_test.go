@@ -70,6 +70,22 @@ func TestTheFakeAcceptsAndRejectsWhatTheServerDoes(t *testing.T) {
 	}
 }
 
+func TestTheOutboxRejectsBeforeAnySQLAndMarksUniqueKeysForTheRelay(t *testing.T) {
+	var bodies []any
+	tx := Pgx(func(_ context.Context, _ string, args ...any) (int, error) {
+		bodies = append(bodies, args[2])
+		return 0, nil
+	})
+	client, task := NewFake().Client, NewTask[string, int]("a", Options{})
+	for want, options := range map[string]Options{"/priority": {Priority: api.Ptr[int64](10)}, "idempotency": {IdempotencyKey: "a"}, "batch": {Batch: &Batch{}}} {
+		contains(t, fmt.Sprint(task.With(options).EnqueueTx(ctx, client, tx, "")), want)
+	}
+	contains(t, fmt.Sprint(task.EnqueueTx(ctx, client, tx, strings.Repeat("a", 300_000))), "the limit is 262144")
+	equal(t, must(task.With(Options{UniqueKey: "k", ExecutionID: "id"}).EnqueueTx(ctx, client, tx, "")), "id")
+	equal(t, len(bodies), 1)
+	contains(t, bodies, `"labels":{"punctual.unique":"same-task"}`)
+}
+
 func TestTheFakeRunsJobsWithTheirDependentsAndFollowUps(t *testing.T) {
 	fake, double, report := NewFake(), newTask[int, int](), newTask[string, int64]()
 	worker := NewWorker(fake.Client, WorkerConfig{Logger: quiet})

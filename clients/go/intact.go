@@ -68,9 +68,19 @@ func roundTrip(source reflect.Value, into reflect.Type) (json.RawMessage, reflec
 	got := reflect.New(into)
 	content, err := encode(source.Interface())
 	if err == nil {
-		err = decode(content, got.Interface())
+		err = decodeSafely(content, got.Interface())
 	}
 	return content, got.Elem(), err
+}
+
+// decodeSafely keeps a panic that the worker would have had from reaching the producer. An embedded nil pointer causes one.
+func decodeSafely(content json.RawMessage, out any) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("decoding panics: %v", cause)
+		}
+	}()
+	return decode(content, out)
 }
 
 // locate finds the innermost part that cannot be encoded or decoded, because the errors of encoding/json do not name it.

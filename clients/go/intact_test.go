@@ -91,6 +91,7 @@ func TestValuesThatWouldChangeAreRejectedWithTheirPathAndAFix(t *testing.T) {
 		{boxed(time.Unix(1<<40, 0)), ".V", "year outside"},
 		{boxed(new([]int)), ".V", "nil pointer"},
 		{boxed(must(url.Parse("http://ann:hunter2@host"))), ".V.User.username", "unexported"},
+		{boxed(struct{ *time.Time }{&time.Time{}}), ".V", "decoding panics"},
 		{boxed(func() {}), ".V", "unsupported type"},
 		{boxed(map[bool]int{true: 1}), ".V", "unsupported type"},
 		{cycle, strings.Repeat(".Next", jsonDepthMax/2), "cycle"},

@@ -71,12 +71,14 @@ func newLease(grant api.Lease, serverTime *time.Time, sent, now time.Time, grace
 	return l
 }
 
-// prefetched makes the job wait for a renewal. Until then the server does not count the attempt, so a last attempt that is
-// released instead is safe even if the worker dies first. After it, a job that crashes the worker is counted as usual.
-func (l *lease) prefetched(now time.Time, grace time.Duration) {
-	l.length = milliseconds(l.grant.LeaseMS)
-	l.grace = least(grace, l.length/5)
-	l.isConfirmed, l.renewAt, l.deadline = false, now, now.Add(milliseconds(l.grant.ExpiresInMS))
+// newPrefetchedLease makes the job wait for a renewal. Until then the server does not count the attempt, so a last attempt that
+// is released instead is safe even if the worker dies first. After it, a job that crashes the worker is counted as usual.
+func newPrefetchedLease(grant api.Lease, serverTime *time.Time, sent, now time.Time, grace time.Duration) *lease {
+	left := milliseconds(grant.ExpiresInMS)
+	grant.ExpiresInMS = grant.LeaseMS
+	l := newLease(grant, serverTime, sent, now, grace)
+	l.isConfirmed, l.renewAt, l.deadline = false, now, now.Add(left)
+	return l
 }
 
 func (l *lease) countFrom(sent time.Time) {
@@ -118,7 +120,10 @@ func (l *lease) stop(reason string) {
 }
 
 func (l *lease) stopAt() (time.Time, string) {
-	ending := l.deadline.Add(-l.grace)
+	ending := l.deadline
+	if l.isConfirmed { // otherwise nothing runs that would need time to stop
+		ending = ending.Add(-l.grace)
+	}
 	if !l.timeUp.IsZero() && l.timeUp.Before(ending) {
 		return l.timeUp, timeIsUp
 	}
@@ -188,11 +193,15 @@ func (s *leases) finish(l *lease, report api.ReportItem, took time.Duration) {
 
 // endStalledPrefetch releases the jobs that wait for a slot if one of them should not wait any longer.
 // Prefetch resumes when short jobs have brought the average down again.
-func (s *leases) endStalledPrefetch(now time.Time, freeSlots int) {
-	for _, l := range s.waiting[least(freeSlots, len(s.waiting)):] {
+func (s *leases) endStalledPrefetch(now time.Time) {
+	starting := 0 // these have a slot, and wait only for their confirmation
+	for starting < least(s.slots-s.running, len(s.waiting)) && !s.waiting[starting].isConfirmed {
+		starting++
+	}
+	for _, l := range s.waiting[starting:] {
 		if !l.canWait || l.isConfirmed && now.Sub(l.readyAt) >= waitMax {
 			s.duration, s.prefetch = greatest(s.duration, waitMax), 0
-			s.releaseWaiting(freeSlots, "the job was prefetched, but no worker slot became free")
+			s.releaseWaiting(starting, "the job was prefetched, but no worker slot became free")
 			return
 		}
 	}

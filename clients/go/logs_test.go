@@ -44,7 +44,7 @@ func TestAServerThatRejectsLogsStillGetsTheResult(t *testing.T) {
 	client := connect(transport(func(r *http.Request) (*http.Response, error) {
 		if strings.Contains(bodyOf(r), `"logs":`) {
 			rejected.Store(true)
-			return respond(422, `{"title":"rejected","code":"invalid_request"}`, nil)
+			return respond(422, `{"code":"invalid_request"}`, nil)
 		}
 		return forward(r)
 	}))

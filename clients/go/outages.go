@@ -47,9 +47,10 @@ func (s *session) hasGivenUpOnToken(err error, now time.Time) bool {
 }
 
 // isForeign also recognises the JSON errors of gateways, which may have a code but have no title.
+// A 422 with a code is about the request's content, whoever sends it.
 func isForeign(err error) bool {
 	var refused *RefusedError
-	return errors.As(err, &refused) && refused.Title == ""
+	return errors.As(err, &refused) && refused.Title == "" && (refused.Code == "not_punctual" || refused.Status != 422)
 }
 
 func unavailable(err error) (failure *UnavailableError) {

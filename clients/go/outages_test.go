@@ -162,6 +162,14 @@ func TestPrefetchedLastAttemptsAreReleasedBeforeTheServerCountsThem(t *testing.T
 	<-s.ended
 }
 
+func TestAPrefetchedJobWithLittleTimeIsNotStoppedBeforeItsConfirmation(t *testing.T) {
+	now := time.Now()
+	grant := api.Lease{ExpiresInMS: 2000, LeaseMS: 300_000, DeadlineAt: api.Ptr(now.Add(2 * time.Second))}
+	l := newPrefetchedLease(grant, &now, now, now, time.Minute)
+	(&leases{held: map[leaseKey]*lease{l.leaseKey: l}}).checkTimers(now)
+	equal(t, []any{l.isOver(now), l.wantsRenewal(now), l.grace}, "[false true 1m0s]")
+}
+
 func TestAJobWithATimeoutHasADeadline(t *testing.T) {
 	now, ended := time.Now(), make(chan []any, 1)
 	s := &session{base: ctx, events: make(chan func(), 1), WorkerConfig: WorkerConfig{Logger: quiet}}

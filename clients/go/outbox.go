@@ -71,6 +71,10 @@ func (t Task[Args, Result]) insert(ctx context.Context, client *Client, tx Tx, a
 		return "", err
 	}
 	tenant, body := t.tenant(client), t.defaults.body(t.name, payload)
+	if body.Unique != nil && t.defaults.OnConflict == "" && len(body.Labels) < labelsMax {
+		// The relay then keeps the row, with an error, while a job of another task holds the key.
+		body.Labels = merged(body.Labels, map[string]string{"punctual.unique": "same-task"})
+	}
 	if err := validate(tenant, &body); err != nil {
 		return "", err
 	}

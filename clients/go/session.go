@@ -11,8 +11,8 @@ import (
 	"punctual/api"
 )
 
-// session is one Worker.Run, or its part for one bulk task. Its loop alone changes the state. Requests and handlers run in other goroutines and send
-// their outcome to the loop as a function. At most one claim, one report, one report with large logs, one
+// session is one Worker.Run, or its part for one bulk task. Its loop alone changes the state. Requests and handlers run in other
+// goroutines and send their outcome to the loop as a function. At most one claim, one report, one report with large logs, one
 // renewal and one log request are in flight.
 type session struct {
 	WorkerConfig
@@ -102,8 +102,8 @@ func (s *session) step(now time.Time) {
 			s.start(l, now)
 		}
 	}
-	if areTimersDue {
-		s.endStalledPrefetch(now, s.freeSlots())
+	if areTimersDue && (s.bulk == nil || s.freeSlots() == 0) {
+		s.endStalledPrefetch(now)
 	}
 	if s.running > 0 && s.progressAt.IsZero() {
 		s.progressAt = now.Add(progressInterval)
@@ -270,11 +270,12 @@ func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimRe
 		if carried == nil {
 			s.claimAt = now.Add(milliseconds(response.PollAfterMS))
 		}
+		record := newLease
+		if s.isPrefetching {
+			record = newPrefetchedLease
+		}
 		for _, grant := range response.Leases {
-			if l := newLease(grant, response.ServerTime, sent, now, s.StopGrace); s.held[l.leaseKey] == nil {
-				if s.isPrefetching {
-					l.prefetched(now, s.StopGrace)
-				}
+			if l := record(grant, response.ServerTime, sent, now, s.StopGrace); s.held[l.leaseKey] == nil {
 				s.held[l.leaseKey], s.waiting = l, append(s.waiting, l)
 				l.job.output.isClosed = !response.AcceptsLogs
 			}

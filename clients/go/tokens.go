@@ -1,6 +1,7 @@
 package punctual
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -9,12 +10,15 @@ import (
 	"sync/atomic"
 )
 
-var isToken = regexp.MustCompile(`^[!-~]+$`).MatchString
+var (
+	isToken      = regexp.MustCompile(`^[!-~]+$`).MatchString
+	errNotAToken = errors.New("must contain one token and nothing else")
+)
 
 // tokens has the API token, and finds another after the server has rejected it.
 type tokens struct {
 	path     string // PUNCTUAL_TOKEN_FILE; empty if the token cannot change
-	fallback string // PUNCTUAL_TOKEN, for a file that is missing or stale
+	fallback string // PUNCTUAL_TOKEN, for a file that is missing, empty or stale
 	inUse    atomic.Pointer[string]
 }
 
@@ -31,7 +35,7 @@ func findTokens(given string) (*tokens, error) {
 			token, err = t.read()
 		}
 	}
-	if token = or(token, t.fallback); token == "" && err != nil {
+	if token = or(token, t.fallback); err != nil && (token == "" || errors.Is(err, errNotAToken)) {
 		return nil, err
 	}
 	t.inUse.Store(&token)
@@ -39,8 +43,10 @@ func findTokens(given string) (*tokens, error) {
 }
 
 func parseToken(text, source string) (string, error) {
-	if text = strings.TrimSpace(text); !isToken(text) {
-		return "", fmt.Errorf("punctual: %s must contain one token and nothing else", source)
+	if text = strings.TrimSpace(text); text == "" {
+		return "", fmt.Errorf("punctual: %s is empty, but must contain one token", source)
+	} else if !isToken(text) {
+		return "", fmt.Errorf("punctual: %s %w", source, errNotAToken)
 	}
 	return text, nil
 }

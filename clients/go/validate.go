@@ -20,6 +20,7 @@ import (
 
 const (
 	payloadBytesMax = 256 << 10
+	labelsMax       = 32
 	day             = 24 * time.Hour
 )
 
@@ -115,7 +116,7 @@ func among[T ~string](i *issues, pointer string, value *T, allowed ...T) {
 }
 
 func (i *issues) labels(pointer string, labels map[string]string) {
-	i.require(len(labels) <= 32, pointer, "has more than 32 labels")
+	i.require(len(labels) <= labelsMax, pointer, "has more than 32 labels")
 	for _, name := range sortedKeys(labels) {
 		i.text(pointer+"/"+name, name, 1, 63)
 		i.require(!strings.Contains(name, "="), pointer+"/"+name, `the name must not contain "="`)

@@ -64,7 +64,7 @@ type Worker struct {
 // NewWorker returns a worker without handlers.
 func NewWorker(client *Client, config WorkerConfig) *Worker {
 	host, _ := os.Hostname()
-	config.ID = or(config.ID, fmt.Sprintf("%.60s-%d-%.8s", host, os.Getpid(), randomID()))
+	config.ID = or(config.ID, fmt.Sprintf("%.60s-%d-%.8s%s", host, os.Getpid(), randomID(), bootSuffix()))
 	config.Slots, config.Lease = or(config.Slots, 1), or(config.Lease, 30*time.Second)
 	config.StopGrace = greatest(or(config.StopGrace, 5*time.Second), 0)
 	config.Prefetch = greatest(or(config.Prefetch, least(16*config.Slots, 256)), 0)
@@ -76,6 +76,15 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 		client: client, config: config,
 		handlers: map[string]Handler{}, queuesOf: map[string][]string{}, bulkTasks: map[string]BulkOptions{},
 	}
+}
+
+// bootSuffix lets the server notice two machines with one host name.
+func bootSuffix() string {
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
+	if len(id) < 8 {
+		return ""
+	}
+	return "." + string(id[:8])
 }
 
 // ID returns the worker's name on the server.
@@ -146,7 +155,7 @@ func (w *Worker) sessions(base context.Context, drain func()) (all []*session) {
 			events: make(chan func(), 64), requestID: randomID(), drainAll: drain, ended: make(chan struct{}),
 		}
 		if len(all) > 0 {
-			s.ID = fmt.Sprintf("%.190s-bulk-%d", s.ID, len(all))
+			s.ID = fmt.Sprintf("bulk%d-%.190s", len(all), s.ID)
 		}
 		s.claimBody.WorkerID, all = s.ID, append(all, s)
 		return s

@@ -155,9 +155,9 @@ func TestPrefetchFollowsTheDurationOfJobs(t *testing.T) {
 	s := after(grant(1), 0)
 	equal(t, s.wanted(), 34)
 	s.waiting = []*lease{grant(1)}
-	s.endStalledPrefetch(now.Add(waitMax/2), 0)
+	s.endStalledPrefetch(now.Add(waitMax / 2))
 	equal(t, len(s.waiting), 1)
-	s.endStalledPrefetch(now.Add(waitMax), 0)
+	s.endStalledPrefetch(now.Add(waitMax))
 	equal(t, []any{len(s.waiting), s.finished[1].report.Action, s.wanted()}, "[0 release 2]")
 }
 
