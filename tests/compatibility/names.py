@@ -29,8 +29,10 @@ def of_command(binary, command):
 
 def of_all_commands(binary, command=()):
     names = of_command(binary, command)
-    listed = re.search(r"^Commands:\n((?:  .*\n)+)", run(binary, *command, "--help").stdout, re.MULTILINE)
-    for child in re.findall(r"^  ([a-z][\w-]*)", listed[1] if listed else "", re.MULTILINE):
+    # The top-level help groups its commands under headings of its own.
+    heading = "Commands" if command else ".+"
+    listed = re.findall(rf"^{heading}:\n((?:  .*\n)+)", run(binary, *command, "--help").stdout, re.MULTILINE)
+    for child in re.findall(r"^  ([a-z][\w-]*)(?:  |$)", "".join(listed), re.MULTILINE):
         if child != "help":
             names |= of_all_commands(binary, (*command, child))
     return names

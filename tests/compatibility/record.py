@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 import names
+import open_work
 import openapi
 from node import running
 
@@ -50,6 +51,8 @@ def lease(node, name, **fields):
 
 def populate(node):
     """Stores one of each kind of object. Returns what a later release has to show and accept."""
+    routes = node.get("/openapi.json")["paths"]
+    begun, begun_paths = open_work.begin(node) if "/v1/tenants/{tenant}/batches" in routes else (None, [])
     node.request("PUT", TENANT, {"weight": 3, "max_leased": 50})
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
@@ -80,7 +83,7 @@ def populate(node):
 
     paths = ["/v1/tenants", "/v1/queues", f"{TENANT}/keys/printer", f"{TENANT}/dead-letters"]
     paths += [f"{TENANT}/schedules?view=full", f"{EXECUTIONS}?view=full", f"{TENANT}/schedules/tick/occurrences"]
-    if "/v1/plans" in node.get("/openapi.json")["paths"]:
+    if "/v1/plans" in routes:
         for method, path, body, *read_back in LEVEL_2:
             response = node.request(method, path, body)
             paths += read_back
@@ -91,7 +94,8 @@ def populate(node):
     return {
         "lease": live,
         "repeat": {"path": EXECUTIONS, "body": keyed, "key": "once", "execution_id": first["execution_id"]},
-        "responses": {path: node.get(path) for path in paths},
+        "open_work": begun,
+        "responses": {path: node.get(path) for path in paths + begun_paths},
     }
 
 

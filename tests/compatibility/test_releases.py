@@ -10,6 +10,7 @@ import unittest
 from pathlib import Path
 
 import names
+import open_work
 import openapi
 from node import running
 
@@ -89,7 +90,7 @@ class Interface(unittest.TestCase):
 class Data(unittest.TestCase):
     maxDiff = None
 
-    def test_data_directories_open_whole_and_keep_firing(self):
+    def test_data_directories_open_whole_and_their_work_goes_on(self):
         for path in recorded("data.json"):
             with self.subTest(path.parent.name), tempfile.TemporaryDirectory() as scratch:
                 subprocess.run(["tar", "-xf", path.with_name("data.tar.xz"), "--no-same-owner", "-C", scratch], check=True)
@@ -114,3 +115,6 @@ class Data(unittest.TestCase):
         for _ in range(3):
             node.advance("1m")
         self.assertEqual(len(node.get(ticks)["items"]), before + 3)
+
+        if stored.get("open_work"):
+            open_work.finish(node, stored["open_work"])
