@@ -20,7 +20,7 @@ from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path, PurePosixPath
-from typing import Any, Generic, Literal, NamedTuple, Optional, TypedDict, TypeVar, Union
+from typing import Any, Generic, Literal, NamedTuple, Optional, TypeVar, Union
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -29,6 +29,7 @@ import pytest
 from conftest import HERE, PATIENCE, serving
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from typing_extensions import TypedDict
 
 import punctual
 from punctual import _values, testing
@@ -87,10 +88,13 @@ class Box(Generic[T]):
 class Doubling:
     amount: int
     token: UUID = field(init=False, default_factory=uuid4)
-    lock: Any = field(init=False, default_factory=threading.Lock, repr=False)
+    lock: Any = field(init=False, default_factory=threading.Lock)
 
-    def __post_init__(self):
+    rounding: dataclasses.InitVar[int] = 0
+
+    def __post_init__(self, rounding):
         self.amount *= 2
+        self.rounding = rounding
 
 
 class Patch(pydantic.BaseModel):
@@ -98,6 +102,7 @@ class Patch(pydantic.BaseModel):
     email: Optional[str] = None
     id: UUID = pydantic.Field(default_factory=uuid4)
     host: ipaddress.IPv4Address = ipaddress.IPv4Address(1)
+    photo: bytes = b""
 
 
 class Account(pydantic.BaseModel, extra="allow"):
@@ -140,7 +145,7 @@ def described(value):
     if isinstance(value, pydantic.BaseModel):
         return name, described(dict(value)), sorted(value.model_fields_set)
     if dataclasses.is_dataclass(value):
-        return name, [described(getattr(value, one.name)) for one in dataclasses.fields(value) if one.repr]
+        return name, described({key: one for key, one in vars(value).items() if key != "lock"})
     if isinstance(value, Mapping):
         return name, getattr(value, "default_factory", None), [described(item) for item in value.items()]
     if isinstance(value, (set, frozenset)):
@@ -238,8 +243,8 @@ def record(kind, first, second):
     """A new class with the fields `a` and `b`."""
     name, fields = f"Record{next(CLASS_NUMBERS)}", [("a", first[0]), ("b", second[0])]
     values = st.fixed_dictionaries({"a": first[1], "b": second[1]})
-    if kind == "model":
-        a = pydantic.Field(serialization_alias="A") if len(name) % 2 else pydantic.Field(None)
+    if kind.endswith("model"):
+        a = pydantic.Field(serialization_alias="A") if kind == "aliased model" else pydantic.Field(None)
         made = pydantic.create_model(name, a=(first[0], a), b=(second[0], None))
         values = st.fixed_dictionaries({"a": first[1]}, optional={"b": second[1]})
         return made, values.map(lambda given: made.model_construct(**given))
@@ -263,7 +268,7 @@ def composed(inner):
         st.builds(
             lambda k, v: (dict[k[0], v[0]], st.dictionaries(k[1], v[1], max_size=3)), st.sampled_from(unambiguous), inner
         ),
-        st.builds(record, st.sampled_from(["dataclass", "model", "namedtuple", "typeddict"]), inner, inner),
+        st.builds(record, st.sampled_from(["dataclass", "model", "aliased model", "namedtuple", "typeddict"]), inner, inner),
     )
 
 
@@ -292,8 +297,9 @@ EXAMPLES = [
     (Union[Created, Deleted], Deleted(1)),
     (Deleted, Purged(1, "spam")),
     (Box[date], Box(DAY)),
-    (Doubling, Doubling(3)),
-    (Patch, Patch(name="Ann", host="10.0.0.1")),
+    (Box[date], Box("no date")),
+    (Doubling, Doubling(3, rounding=5)),
+    (Patch, Patch(name="Ann", host="10.0.0.1", photo=b"\xff")),
     (list[Patch], [Patch(email=None), Patch()]),
     (Account, Account(user_id=7, more=DAY)),
     (Page[date], Page(items=[DAY])),

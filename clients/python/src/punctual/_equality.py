@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import functools
 from collections.abc import Mapping
 from datetime import datetime, time
 from decimal import Decimal
 from enum import Enum
 from typing import Any
 
-from ._values import _is_model, registration_of
+from ._values import _is_model, registration_of, to_json
 
 _MISSING = object()
 
@@ -49,6 +50,24 @@ def is_same(sent: Any, received: Any, allows_base: bool = False) -> bool:
         return registration is not None and is_same(registration.encode(sent), registration.encode(received))
 
 
+def other_attributes(record: Any) -> dict[str, Any]:
+    """The attributes of a dataclass instance that are neither fields nor caches, such as those set by `__post_init__`."""
+    names = getattr(record, "__dict__", {}).keys() - {field.name for field in dataclasses.fields(record)}
+    return {
+        name: vars(record)[name]
+        for name in sorted(names)
+        if not name.startswith("__") and not isinstance(getattr(type(record), name, None), functools.cached_property)
+    }
+
+
+def _is_data(value: Any) -> bool:
+    try:
+        to_json(value)
+    except (TypeError, ValueError):
+        return isinstance(value, (bytes, int, float, list, tuple, set, dict))
+    return True
+
+
 def _is_record(kind: type) -> bool:
     return _is_model(kind) or dataclasses.is_dataclass(kind)
 
@@ -76,7 +95,9 @@ def _contents(value: Any, kind: Any) -> list[Any] | None:
         fields = [vars(value).get(name, _MISSING) for name in kind.model_fields]
         return [*fields, value.model_fields_set, value.model_extra, value.__pydantic_private__]
     if dataclasses.is_dataclass(kind):
-        return [getattr(value, field.name, _MISSING) for field in dataclasses.fields(kind)]
+        # Of a helper such as a connection or a logger, it is enough that the constructor makes another.
+        others = {name: one if _is_data(one) else type(one) for name, one in other_attributes(value).items()}
+        return [*(getattr(value, field.name, _MISSING) for field in dataclasses.fields(kind)), others]
     attributes = sorted(getattr(value, "__dict__", {}).items())
     if isinstance(value, dict):
         return [*value.keys(), *value.values(), getattr(value, "default_factory", None), attributes]

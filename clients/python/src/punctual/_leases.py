@@ -201,10 +201,13 @@ class Leases:
             else:
                 del self._behind_progress[job]
                 self._queue_report(job, report)
-        if self.jobs:
-            # Looking for progress here spares `Job.progress` the lock.
-            times.append(now + PROGRESS_SECONDS)
+        # Looking for progress this often spares `Job.progress` the lock.
+        next_check = now + PROGRESS_SECONDS
+        times += [next_check] if self.jobs else []
         for job in self.jobs.values():
+            is_ordinary = job._time_up is None and job._progress_count == job._sent_progress_count
+            if is_ordinary and job._renew_at > next_check < job._deadline - job._grace:
+                continue
             stop_at, reason = job._stop_at()
             if stop_at <= now:
                 job._stop(reason)

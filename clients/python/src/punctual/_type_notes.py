@@ -28,7 +28,7 @@ from typing import Any, Callable
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from ._equality import is_same, model_class
+from ._equality import is_same, model_class, other_attributes
 from ._values import _DEPTH_MAX, _is_model, hints, is_named_tuple, registration_of, registrations, to_json, unaliased
 
 Note = Any
@@ -220,24 +220,22 @@ def _write_instance(tag: str, value: Any, inner: Callable[[Any], Noted]) -> Note
         base = next(base for base in _BASES if isinstance(value, base))
         return inner(str.__str__(value) if base is str else base(value))
     items = {}
-    for field in dataclasses.fields(value):
+    is_argument = {field.name: field.init for field in dataclasses.fields(value)}
+    for name in (*is_argument, *other_attributes(value)):
         try:
-            items[field.name] = inner(getattr(value, field.name))
+            items[name] = inner(getattr(value, name))
         except (TypeError, AttributeError):
-            # The constructor may create such a field again, as it does with a lock.
-            if field.init:
+            # The constructor may create such an attribute again, as it does with a lock.
+            if is_argument.get(name):
                 raise
     return _write_items(items)
 
 
 def _write_model(model: Any, inner: Callable[[Any], Noted]) -> tuple[Any, Note, list[str]]:
     """Each field keeps the JSON that Pydantic gives it, if Pydantic reads that back."""
-    kind, dumped = model_class(type(model)), {}
+    kind = model_class(type(model))
     items: dict[str, Noted] = {}
-    with contextlib.suppress(Exception):
-        dumped = model.model_dump(mode="json", by_alias=True, round_trip=True, warnings=False)
-    if kind.__pydantic_root_model__:
-        dumped = {"root": dumped}
+    dump = functools.partial(model.model_dump, mode="json", by_alias=True, round_trip=True, warnings=False)
     for name, field in kind.model_fields.items():
         key = field.serialization_alias or name
         if field.exclude and name in model.model_fields_set:
@@ -245,11 +243,17 @@ def _write_model(model: Any, inner: Callable[[Any], Noted]) -> tuple[Any, Note, 
         if field.exclude or name not in vars(model):
             continue
         with contextlib.suppress(Exception):
-            if is_same(vars(model)[name], _validated(kind, name, dumped[key])):
-                items[key] = to_json(dumped[key]), None
+            dumped = dump() if kind.__pydantic_root_model__ else dump(include={name})[key]
+            if is_same(vars(model)[name], _validated(kind, name, dumped)):
+                items[key] = to_json(dumped), None
                 continue
-        plain, note = inner(vars(model)[name])
-        items[key] = plain, ["own", note]
+        try:
+            plain, note = inner(vars(model)[name])
+            items[key] = plain, ["own", note]
+        except TypeError:
+            # Otherwise the default may create the value again.
+            if name in model.model_fields_set:
+                raise
     items.update({name: inner(one) for name, one in (model.model_extra or {}).items()})
     return (*_write_items(items), sorted(model.model_fields_set))
 
@@ -305,11 +309,13 @@ def _read_instance(tag: str, kind: Any, plain: Any, details: list[Any], scope: S
         content = read(plain, details[0], scope)
         return kind(*content) if tag == "namedtuple" else kind(content)
     fields = {name: read(one, _note_of(details[0], name), scope) for name, one in plain.items()}
-    computed = {field.name for field in dataclasses.fields(kind) if not field.init}
-    value = kind(**{name: one for name, one in fields.items() if name not in computed})
+    value = kind(
+        **{field.name: fields[field.name] for field in dataclasses.fields(kind) if field.init and field.name in fields}
+    )
     # `__post_init__` has already had its effect on the values that were sent.
     for name, one in fields.items():
-        object.__setattr__(value, name, one)
+        if not name.startswith("__"):
+            object.__setattr__(value, name, one)
     return value
 
 

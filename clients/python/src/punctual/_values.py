@@ -237,14 +237,15 @@ class Reader:
             return {self._key(key, keys): self.read(one, values) for key, one in _expect(value, dict).items()}
         if _is_model(origin) or not (dataclasses.is_dataclass(origin) or is_typed_dict(origin) or is_named_tuple(origin)):
             return _instance(value, origin, registration)
-        return self._record(value, origin, arguments)
-
-    def _record(self, value: Any, kind: Any, arguments: tuple[Any, ...]) -> Any:
-        fields = hints(kind)
         if arguments:
             self.differs_from_0_2 = True
-            bound = dict(zip(getattr(kind, "__parameters__", ()), arguments))
-            fields = {name: _substituted(hint, bound) for name, hint in fields.items()}
+            bound = dict(zip(getattr(origin, "__parameters__", ()), arguments))
+            # Version 0.2.0 ignored type arguments, and its jobs must run even if they do not match them.
+            with contextlib.suppress(TypeError, ValueError, ArithmeticError):
+                return self._record(value, origin, {name: _substituted(one, bound) for name, one in hints(origin).items()})
+        return self._record(value, origin, hints(origin))
+
+    def _record(self, value: Any, kind: Any, fields: dict[str, Any]) -> Any:
         if is_named_tuple(kind):
             return kind(*(self.read(one, fields.get(name, Any)) for name, one in zip(kind._fields, _expect(value, list))))
         return kind(**{name: self.read(one, fields.get(name, Any)) for name, one in _expect(value, dict).items()})
