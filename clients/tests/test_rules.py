@@ -1,0 +1,185 @@
+"""Rules for every client library that `punctual worker test` cannot see.
+
+Usage: test_rules.py [UNITTEST OPTIONS] -- DRIVER [ARGUMENTS]. PUNCTUAL_BIN is the server.
+
+The driver is a small program that uses one library. It has the tasks `first` and `second` in the queue `rules`, each with
+a string argument `text`. It carries out the JSON command in PUNCTUAL_COMMAND, and prints one JSON object a line:
+
+- `enqueue` enqueues each of `jobs`, into the library's test fake if `fake` is true, and with the request timeout
+  `timeout_ms` if there is one. A job's argument is its `text`, `repeat` times. For each job the driver prints `id`, `error`,
+  or `skip` if the language cannot express the job.
+- `result` enqueues a job and prints `id`. After a line on standard input, it waits `timeout_ms` for the result, and prints
+  `error`.
+- `entry_points` prints `names`: every way to run a worker.
+- `work` runs a worker for `punctual worker test` through `entry_point`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+# Wide, because the machine may be loaded; nothing waits so long unless it fails.
+PATIENCE = 120.0
+# A library that ignores a timeout of one second takes its default of 25 seconds or more.
+TOO_LONG = 20.0
+
+driver: list[str]
+node: subprocess.Popen[bytes]
+server: str
+
+
+def free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def environment(**more: str) -> dict[str, str]:
+    return {**{name: value for name, value in os.environ.items() if not name.startswith("PUNCTUAL_")}, **more}
+
+
+def setUpModule() -> None:
+    global node, server
+    box = tempfile.TemporaryDirectory(prefix="punctual-rules-")
+    unittest.addModuleCleanup(box.cleanup)
+    address = free_address()
+    server = f"http://{address}"
+    serve = [os.environ["PUNCTUAL_BIN"], "serve", "--dev", "--listen", address, "--data-dir", box.name]
+    node = subprocess.Popen(serve, env=environment(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    unittest.addModuleCleanup(node.wait)
+    unittest.addModuleCleanup(node.kill)
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    end = time.monotonic() + PATIENCE
+    while time.monotonic() < end and node.poll() is None:
+        with suppress(OSError), direct.open(f"{server}/readyz", timeout=PATIENCE):
+            return
+        time.sleep(0.05)
+    raise AssertionError("the node did not start")
+
+
+@contextmanager
+def started(command: dict[str, Any], url: str | None = None) -> Iterator[subprocess.Popen[str]]:
+    variables = environment(PUNCTUAL_COMMAND=json.dumps(command), PUNCTUAL_SERVER=url or server)
+    with subprocess.Popen(driver, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def run(command: dict[str, Any], url: str | None = None) -> list[Any]:
+    with started(command, url) as process:
+        output = process.communicate(timeout=PATIENCE)[0]
+        assert process.returncode == 0, output
+    return [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+
+
+def next_line(process: subprocess.Popen[str]) -> Any:
+    assert process.stdout
+    return next(json.loads(line) for line in process.stdout if line.startswith("{"))
+
+
+def job(task: str = "first", repeat: int = 1, **options: object) -> dict[str, Any]:
+    return {"task": task, "text": "x", "repeat": repeat, "options": options}
+
+
+def enqueue(*jobs: dict[str, Any], fake: bool = False) -> list[Any]:
+    lines = run({"do": "enqueue", "fake": fake, "jobs": jobs})
+    assert len(lines) == len(jobs), lines
+    if all("skip" in line for line in lines):
+        raise unittest.SkipTest(lines[0]["skip"])
+    return lines
+
+
+@contextmanager
+def silent_node() -> Iterator[None]:
+    node.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.send_signal(signal.SIGCONT)
+
+
+class Rules(unittest.TestCase):
+    def test_a_unique_key_of_another_task_is_an_error_unless_the_caller_chose(self) -> None:
+        holder, same, other, chosen = enqueue(
+            job(unique_key="user-42"),
+            job(unique_key="user-42"),
+            job("second", unique_key="user-42"),
+            job("second", unique_key="user-42", on_conflict="return_existing"),
+        )
+        assert "id" in holder, holder
+        assert same == chosen == holder, (holder, same, chosen)
+        assert all(word in other.get("error", "") for word in ("first", "second", "user-42")), other
+
+    def test_an_unknown_option_is_reported(self) -> None:
+        (line,) = enqueue(job(no_such_option=1))
+        assert "no_such_option" in line.get("error", line.get("warning", "")), line
+
+    def test_the_fake_rejects_what_the_server_rejects(self) -> None:
+        jobs = [
+            job(unique_key="held"),
+            job(unique_key="held"),
+            job(priority=9),
+            job(priority=99),
+            job(repeat=400_000),
+            job(unique_key="k" * 300),
+            job("second", unique_key="held"),
+            job(unique_key="held", on_conflict="reject"),
+        ]
+        for fake in (False, True):
+            lines = enqueue(*jobs, fake=fake)
+            assert ["error" in line for line in lines] == [False] * 3 + [True] * 5, (fake, lines)
+            assert lines[0] == lines[1] != lines[2], (fake, lines)
+
+    def test_enqueue_keeps_its_timeout_while_the_server_is_down_or_silent(self) -> None:
+        with silent_node():
+            for url in (f"http://{free_address()}", server):
+                began = time.monotonic()
+                (line,) = run({"do": "enqueue", "fake": False, "timeout_ms": 1_000, "jobs": [job()]}, url)
+                assert "error" in line, line
+                assert time.monotonic() - began < TOO_LONG
+
+    def test_result_keeps_its_timeout_while_the_server_is_silent(self) -> None:
+        with started({"do": "result", "timeout_ms": 1_000}) as process:
+            assert "id" in next_line(process)
+            with silent_node():
+                began = time.monotonic()
+                print(file=process.stdin, flush=True)
+                assert "error" in next_line(process)
+                assert time.monotonic() - began < TOO_LONG
+
+    def test_every_entry_point_drains_on_sigterm(self) -> None:
+        (line,) = run({"do": "entry_points"})
+        assert line["names"]
+        kit = [os.environ["PUNCTUAL_BIN"], "worker", "test", "--case", "sigterm", "--", *driver]
+        commands = {name: json.dumps({"do": "work", "entry_point": name}) for name in line["names"]}
+        runs = {
+            name: subprocess.Popen(
+                kit, env=environment(PUNCTUAL_COMMAND=command), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+            )
+            for name, command in commands.items()
+        }
+        outputs = {name: process.communicate(timeout=PATIENCE)[0] for name, process in runs.items()}
+        failed = {name: outputs[name] for name, process in runs.items() if process.returncode != 0}
+        assert not failed, failed
+
+
+if __name__ == "__main__":
+    if "--" not in sys.argv[:-1] or "PUNCTUAL_BIN" not in os.environ:
+        sys.exit(__doc__)
+    split = sys.argv.index("--")
+    driver = sys.argv[split + 1 :]
+    unittest.main(argv=sys.argv[:split])
