@@ -10,7 +10,8 @@ if (!existsSync(compiler)) {
     stdio: ["ignore", 2, 2],
   });
 }
+// Checking types would double the time of an installation. `check` does it.
 for (const project of ["tsconfig.json", "tsconfig.cjs.json"])
-  execFileSync(process.execPath, [compiler, "--project", project], { stdio: ["ignore", 2, 2] });
+  execFileSync(process.execPath, [compiler, "--noCheck", "--project", project], { stdio: ["ignore", 2, 2] });
 // The package's own "type" would make these files ES modules.
 writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');

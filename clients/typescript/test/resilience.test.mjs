@@ -38,7 +38,13 @@ test("no job starts while a prefetched last attempt is held or on its way", asyn
 test("leases are renewed between jobs that block", async (t) => {
   const clock = freezeClock(t);
   const queue = await mockQueue(10, { lease: { lease_ms: 30_000, expires_in_ms: 30_000 } });
-  // The server's responses take real time, which must not count as the end of the worker's patience.
+  // Answered in this process, because the worker waits only briefly for a renewal.
+  const call = queue.client.call.bind(queue.client);
+  queue.client.call = async (method, path, parts) => {
+    if (!path.endsWith(":renew")) return call(method, path, parts);
+    queue.renewed.push(...parts.body.leases);
+    return { results: parts.body.leases.map(() => ({ status: "ok" })) };
+  };
   const renewed = (job) => queue.renewed.some((lease) => lease.execution_id === job.execution_id);
   let renewedBeforeLast;
   run(t, { client: queue.client, slots: 10 }, (job) => {
@@ -55,10 +61,12 @@ test("leases are renewed while jobs that resume together block", { timeout: PATI
   const source = `
     const { parentPort, workerData: flag } = require("node:worker_threads");
     const lease = (n) => ({ execution_id: "job-" + n, attempt: 1, max_attempts: 5, fencing_token: 1, lease_ms: 6e5, expires_in_ms: 6e5 });
-    let leases = [lease(0), lease(1)];
-    const server = require("node:http").createServer((request, response) => {
+    let first;
+    const server = require("node:http").createServer(async (request, response) => {
+      const { request_id } = JSON.parse(Buffer.concat(await request.toArray().catch(() => [])).toString() || "{}");
+      const leases = request_id && request_id === (first ??= request_id) ? [lease(0), lease(1)] : [];
       if (request.url.endsWith(":renew") && request.headers.authorization === "Bearer t") Atomics.store(flag, 0, 1), Atomics.notify(flag, 0);
-      response.end(JSON.stringify({ leases: leases.splice(0), reports: [], results: [], poll_after_ms: 1000 }));
+      response.end(JSON.stringify({ leases, reports: [], results: [], poll_after_ms: 1000 }));
     });
     server.listen(0, "127.0.0.1", () => parentPort.postMessage(server.address().port));`;
   const server = new Thread(source, { eval: true, workerData: flag });
