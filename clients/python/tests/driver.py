@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import runpy
 import sys
 import threading
 import time
@@ -59,17 +60,16 @@ def in_a_thread():
     thread.join()
 
 
-def command_line(*words):
-    os.chdir(os.path.dirname(os.path.abspath(__file__)))
-    os.execv(sys.executable, [sys.executable, "-m", "punctual", "worker", "driver:app", "--queue", "conformance", *words])
+def command_line():
+    sys.argv[1:] = ["worker", "__main__:app", "--queue", "conformance", "--slots", "1"]
+    runpy.run_module("punctual", run_name="__main__")
 
 
 ENTRY_POINTS = {
     "run": lambda: app.run("conformance", slots=1),
     "run_async": lambda: asyncio.run(app.worker("conformance", slots=1).run_async()),
     "thread": in_a_thread,
-    "cli": lambda: command_line("--slots", "1"),
-    "processes": lambda: command_line("--processes", "1"),
+    "cli": command_line,
 }
 
 if __name__ == "__main__":

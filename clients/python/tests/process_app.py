@@ -3,6 +3,7 @@
 import multiprocessing
 import os
 import re
+import signal
 import time
 from pathlib import Path
 
@@ -79,3 +80,11 @@ def fork() -> int:
 def invert(numbers: list[int]) -> list:
     punctual.current_job().progress("inverting")
     return [1 / number if number else punctual.NotRetryable("zero") for number in numbers]
+
+
+@app.task(max_attempts=1)
+def terminate_all() -> str:
+    """Signals the worker and this child, as systemd does."""
+    for process in (os.getppid(), os.getpid()):
+        os.kill(process, signal.SIGTERM)
+    return "finished"

@@ -112,14 +112,15 @@ def test_recycling_needs_processes(capsys, monkeypatch):
     assert "add --processes" in capsys.readouterr().err
 
 
-def test_bulk_tasks_and_forks_work_in_a_child_process(start, enqueue, app):
-    start("worker", "process_app", "--processes", "1", "--no-reuse-threads", "--no-share-event-loop")
+def test_bulk_tasks_forks_and_sigterm_work_with_a_child_process(start, enqueue, app):
+    worker = start("worker", "process_app", "--processes", "1", "--no-reuse-threads", "--no-share-event-loop")
     assert enqueue("fork").result(PATIENCE) == -signal.SIGTERM
     invert = app.bulk_task(name="invert")(lambda numbers: None)
     good, bad = invert.enqueue(4), invert.enqueue(0)
     assert (good.result(PATIENCE), good.execution()["progress"]) == (0.25, "inverting")
     with pytest.raises(punctual.TaskFailed, match="zero"):
         bad.result(PATIENCE)
+    assert (enqueue("terminate_all").result(PATIENCE), worker.wait(PATIENCE)) == ("finished", 0)
 
 
 def test_sync_writes_the_schedules(start, client, queue):
