@@ -1,0 +1,114 @@
+"""Uses Punctual at random and checks its promises. `scripts/check-promises` runs this; jepsen/README.md describes it."""
+
+import argparse
+import ast
+import os
+import secrets
+import signal
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+
+from history import Violation
+from machine import search
+from node import Node
+from shrink import shrink
+from trial import Step, Trial
+
+FIXED_SEEDS = [1, 2]
+EXAMPLES_PER_SEED = 20
+# How often to look again before something counts as missing. Only a finding uses these rounds up.
+PATIENCE = 30
+# The same while shrinking, and for a promise that is already known to be broken.
+HASTE = 1
+
+
+class Checker:
+    def __init__(self, node: Node, ignored: list[str]) -> None:
+        self.node, self.ignored = node, ignored
+        self.found: set[str] = set()
+        self.seed = self.examples = self.steps = 0
+
+    def run(self, steps: list[Step], patience: int) -> Violation | None:
+        trial = Trial(self.node, lambda _: patience)
+        for step in steps:
+            trial.take(step)
+        return trial.finish()
+
+    def search(self, seed: int) -> None:
+        self.seed = seed
+        search(seed, EXAMPLES_PER_SEED, lambda: Trial(self.node, self._patience), self._end)
+
+    def _is_new(self, promise: str) -> bool:
+        return promise not in self.found and not any(text in promise for text in self.ignored)
+
+    def _patience(self, promise: str) -> int:
+        return PATIENCE if self._is_new(promise) else HASTE
+
+    def _end(self, trial: Trial) -> None:
+        self.examples += 1
+        self.steps += len(trial.steps)
+        violation = trial.finish()
+        if violation and self._is_new(violation.promise):
+            self._report(trial.steps, violation)
+
+    def _report(self, steps: list[Step], violation: Violation) -> None:
+        def still_fails(candidate: list[Step]) -> bool:
+            again = self.run(candidate, HASTE)
+            return again is not None and again.promise == violation.promise
+
+        self.found.add(violation.promise)
+        print(f"\nBROKEN: promise {violation.promise}\nSeed {self.seed}, example {self.examples}, {len(steps)} steps.")
+        started = time.monotonic()
+        shrunk = shrink(steps, still_fails)
+        again = self.run(shrunk, PATIENCE)
+        print(f"{len(shrunk)} steps after {time.monotonic() - started:.0f} s. To repeat them, pass them to --replay:")
+        print(*(f"    {step}" for step in shrunk), sep="\n")
+        print(f"Result: {again.detail}" if again else f"They did not fail again. The first time: {violation.detail}")
+
+
+def read_steps(path: Path) -> list[Step]:
+    steps = []
+    for line in filter(None, map(str.strip, path.read_text().splitlines())):
+        call = ast.parse(line, mode="eval").body
+        if not (isinstance(call, ast.Call) and isinstance(call.func, ast.Name)):
+            sys.exit(f"{path}: expected a step such as wait(span='3h'), but found: {line}")
+        steps.append(Step(call.func.id, {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}))
+    return steps
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/check-promises", description="Without options, it runs fixed seeds.")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--minutes", type=float, help="try new seeds for this long")
+    mode.add_argument("--seed", type=int, nargs="+", help="run these seeds")
+    mode.add_argument("--replay", type=Path, metavar="FILE", help="run the steps of a finding, one on each line")
+    parser.add_argument(
+        "--ignore", action="append", default=[], metavar="TEXT", help="skip findings whose promise has this text"
+    )
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    started = time.monotonic()
+    with closing(Node(os.environ["PUNCTUAL_BIN"])) as node:
+        checker = Checker(node, options.ignore)
+        if options.replay:
+            violation = checker.run(read_steps(options.replay), PATIENCE)
+            print(f"BROKEN: promise {violation.promise}: {violation.detail}" if violation else "No promise was broken.")
+            return int(violation is not None)
+        if options.minutes:
+            while time.monotonic() - started < options.minutes * 60:
+                checker.search(secrets.randbits(32))
+        else:
+            for seed in options.seed or FIXED_SEEDS:
+                checker.search(seed)
+    seconds = time.monotonic() - started
+    print(f"{checker.examples} examples, {checker.steps} steps, {len(checker.found)} findings, {seconds:.0f} s")
+    return int(bool(checker.found))
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)
