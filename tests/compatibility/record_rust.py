@@ -189,6 +189,8 @@ def uses(library, crate, item, path):
         yield lambda: w.call(path, inner)
     elif kind == "constant":
         yield lambda: f"fn f() {{ let _: {w.type(inner['type'])} = {path}; }}"
+    elif kind == "type_alias" and not params:
+        yield lambda: f"fn f(value: {path}) -> {w.type(inner['type'])} {{ value }}"
     elif kind == "trait":
         yield lambda: w.implementation(path, inner)
     elif kind in ("struct", "enum"):
@@ -202,9 +204,13 @@ def of_implementations(w, path, implementations):
     traits = set()
     for impl in implementations:
         if impl["trait"] is None:
+            # In `impl Type<Concrete>`, `Self` is not the generic type.
+            own = Writer(w.library, w.crate, w.type(impl["for"]))
             for member in children(w.crate, impl["items"]):
-                name, function = f"<{w.type(impl['for'])}>::{member['name']}", member["inner"].get("function")
-                yield lambda n=name, f=function, g=impl["generics"]: w.call(n, f, g) if f else f"fn f() {{ let _ = {n}; }}"
+                name, function = f"<{own.own}>::{member['name']}", member["inner"].get("function")
+                yield lambda o=own, n=name, f=function, g=impl["generics"]: (
+                    o.call(n, f, g) if f else f"fn f() {{ let _ = {n}; }}"
+                )
         elif w.own == path and not impl["is_negative"] and not impl["blanket_impl"]:
             name = "::".join(w.crate["paths"].get(str(impl["trait"]["id"]), {"path": []})["path"])
             if TRAITS.match(re.sub("^core|^serde_core", "std", name)):
