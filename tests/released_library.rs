@@ -3,7 +3,7 @@
 //! The included code uses every public item of `punctual::{client, worker, wire}` with its released type, and contains that
 //! release's examples. Compiling it is the check. See `tests/compatibility/record_rust.py`.
 
-#[allow(
+#![allow(
     warnings,
     unused,
     clippy::all,
@@ -12,6 +12,11 @@
     clippy::restriction,
     reason = "generated code that is compiled and never run"
 )]
+
 mod release_736b044 {
     include!("compatibility/736b044/library.in");
+}
+
+mod release_deb716f9 {
+    include!("compatibility/deb716f9/library.in");
 }
