@@ -1,33 +1,31 @@
 """Upgrades three nodes under load from a released binary: python3 rolling_upgrade.py OLD_BINARY NEW_BINARY.
 
 Each mixed cluster runs once under an old and once under a new leader. No acknowledged job may be lost or doubled, no
-tick may be missed, and all nodes must end with the same rows. Needs clients/python/src in PYTHONPATH.
+tick may be missed, and all nodes must end with the same rows. If the release has them, chains, batches and host runs are
+in flight too, and its `punctual worker` serves one of the hosts. Needs clients/python/src in PYTHONPATH.
 """
 
+import contextlib
 import itertools
 import os
 import subprocess
 import sys
 import tempfile
 import threading
-import time
 from datetime import datetime
 from pathlib import Path
 
 import punctual
+
+from group_load import GroupLoad
+from open_work import until
 
 DEV_CLUSTER = Path(__file__).parent / "../../scripts/dev-cluster"
 NODES = (1, 2, 3)
 # Below the ports that the system hands out by itself.
 BASE_PORT = 20_000 + os.getpid() % 1_000 * 10
 SECONDS_MAX = 120
-
-
-def until(what, condition):
-    deadline = time.monotonic() + SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.1)
+FIRST_LEVEL_WITH_GROUPS = 3
 
 
 class Load:
@@ -54,7 +52,7 @@ class Load:
             self.acknowledged.append(self.client.submit_execution("default", self.job)["execution_id"])
 
     def executions(self):
-        return list(punctual.pages(self.client.list_executions, "default", page_size=500))
+        return list(punctual.pages(self.client.list_executions, "default", queue="q", page_size=500))
 
     def continues(self):
         wanted = len(self.acknowledged) + 40
@@ -74,23 +72,32 @@ class Load:
         return f"{len(jobs)} jobs and {len(ticks)} ticks"
 
 
-def upgrade(old, new, directory, cluster):
+def upgrade(old, new, directory, cluster, cleanup):
     cluster(old, "start")
     servers = [f"http://127.0.0.1:{BASE_PORT + node}" for node in NODES]
-    client = punctual.Client(servers, token=(directory / "admin-token").read_text().strip(), timeout=SECONDS_MAX)
-    load, level = Load(client), client.get_cluster()["feature_level"]
+    token = (directory / "admin-token").read_text().strip()
+    client = punctual.Client(servers, token=token, timeout=SECONDS_MAX)
+    loads, level = [Load(client)], client.get_cluster()["feature_level"]
+    if level >= FIRST_LEVEL_WITH_GROUPS:
+        loads.append(GroupLoad(client, token, [old, new], cleanup))
+
+    def continues():
+        for load in loads:
+            load.continues()
+
     for node in NODES:
         assert client.get_cluster()["feature_level"] == level, "the level rose beside an old node"
         cluster(old, "stop", node, "--signal", "KILL" if node == 2 else "TERM")
         cluster(new, "start", node)
         for leader in (node, NODES[-1]):
-            load.continues()
+            continues()
             if client.get_cluster()["leader"] != leader:
                 client.transfer_leadership({"to": leader})
-        load.continues()
+        continues()
     until("the new feature level", lambda: client.get_cluster()["feature_level"] > level)
-    load.continues()
-    summary = load.check()
+    continues()
+    summary = ", and ".join(load.check() for load in loads)
+    cleanup.close()
     cluster(new, "stop")
     for node in NODES[1:]:
         directories = ["--data-dir", directory / "node-1/data", "--peer", directory / f"node-{node}/data"]
@@ -107,7 +114,8 @@ def main():
 
         old, new = sys.argv[1:]
         try:
-            upgrade(old, new, Path(scratch), cluster)
+            with contextlib.ExitStack() as cleanup:
+                upgrade(old, new, Path(scratch), cluster, cleanup)
         finally:
             cluster(new, "stop", "--signal", "KILL")
 
