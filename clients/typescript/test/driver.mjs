@@ -27,10 +27,12 @@ const entryPoints = {
 const commands = {
   async enqueue() {
     if (command.fake) mockApp(app);
+    let warning;
+    process.on("warning", ({ message }) => (warning = message));
     for (const { task, text, repeat = 1, options = {} } of command.jobs) {
       const { unique_key: uniqueKey, on_conflict: onConflict, ...others } = options;
       const job = tasks[task].enqueue({ text: text.repeat(repeat) }, { uniqueKey, onConflict, ...others });
-      await job.then(({ id }) => print({ id }), printError);
+      await job.then(({ id }) => print({ id, warning }), printError);
     }
   },
   async result() {
