@@ -30,11 +30,11 @@ class Checker:
         self.found: set[str] = set()
         self.seed = self.examples = self.steps = 0
 
-    def run(self, steps: list[Step], patience: int) -> Violation | None:
+    def run(self, steps: list[Step], patience: int, drain: bool = True) -> Violation | None:
         trial = Trial(self.node, lambda _: patience)
         for step in steps:
             trial.take(step)
-        return trial.finish()
+        return trial.finish(drain)
 
     def search(self, seed: int) -> None:
         self.seed = seed
@@ -49,13 +49,14 @@ class Checker:
     def _end(self, trial: Trial) -> None:
         self.examples += 1
         self.steps += len(trial.steps)
-        violation = trial.finish()
+        needs_drain = trial.violation is None
+        violation = trial.finish(drain=True)
         if violation and self._is_new(violation.promise):
-            self._report(trial.steps, violation)
+            self._report(trial.steps, violation, needs_drain)
 
-    def _report(self, steps: list[Step], violation: Violation) -> None:
+    def _report(self, steps: list[Step], violation: Violation, needs_drain: bool) -> None:
         def still_fails(candidate: list[Step]) -> bool:
-            again = self.run(candidate, HASTE)
+            again = self.run(candidate, HASTE, needs_drain)
             return again is not None and again.promise == violation.promise
 
         self.found.add(violation.promise)

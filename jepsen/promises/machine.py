@@ -135,10 +135,16 @@ class Promises(RuleBasedStateMachine):
     def edit(self, number: int) -> None:
         with self._turn(number):
             name = self._one_of(self._names())
-            changes: list[Choices] = [{"priority": [1, 3, 7, 9]}] * 4 + [{"rule": RULES}, {"after": self._parents(name)}]
+            changes: list[Choices] = [{"priority": [1, 3, 7, 9]}, {"rule": RULES}, {"after": self._parents(name)}]
             changes += [{"overlap": ["allow", *filter(None, POLICIES["overlap"])]}, {"hosts": [True, False], **ON_HOSTS}]
             changes += [{"run_if": ["succeeded", "failed", "ended"]}, {"misfire": ["skip", "fire_latest", "fire_all"]}]
             self._take("edit", name=[name], **self._one_of(changes))
+
+    @rule(number=NUMBERS)
+    def edit_all(self, number: int) -> None:
+        with self._turn(number):
+            for name in self._names():
+                self._take("edit", name=[name], priority=[1, 3, 7, 9])
 
     @rule(number=NUMBERS)
     def pause_or_resume(self, number: int) -> None:
@@ -215,6 +221,6 @@ def search(number: int, examples: int, new_trial: Callable[[], Trial], on_end: C
         deadline=None,
         suppress_health_check=list(HealthCheck),
     )
-    run_state_machine_as_test(
-        seed(number)(lambda: Promises(f"{number} {next(counter)}", new_trial(), on_end)), settings=options
-    )  # type: ignore[arg-type]
+    # Hypothesis accepts any factory, although its annotation says otherwise.
+    factory: Any = seed(number)(lambda: Promises(f"{number} {next(counter)}", new_trial(), on_end))
+    run_state_machine_as_test(factory, settings=options)

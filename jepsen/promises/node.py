@@ -20,6 +20,13 @@ PATIENCE = 300
 # `clock:advance` responds when everything that became due has been processed, or else after this many real seconds.
 ADVANCE_TIMEOUT = 10
 EXAMPLES_PER_NODE = 20
+# A single node needs no quick elections, and the checker sends no HTTP jobs. This saves most of an idle node's CPU time.
+SETTINGS = {
+    "PUNCTUAL_RAFT_HEARTBEAT": "1s",
+    "PUNCTUAL_RAFT_ELECTION_MIN": "3s",
+    "PUNCTUAL_RAFT_ELECTION_MAX": "4s",
+    "PUNCTUAL_HTTP_CALLS_ENABLED": "false",
+}
 
 
 class NodeError(Exception):
@@ -81,7 +88,9 @@ class Node:
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
         command = [self.binary, "serve", "--dev", "--clock", "manual", "--data-dir", "data", "--listen", f"127.0.0.1:{port}"]
         with (self.folder / "log").open("wb") as log:
-            self.process = subprocess.Popen(command, cwd=self.folder, env=self._environment(), stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                command, cwd=self.folder, env=self._environment() | SETTINGS, stdout=log, stderr=log
+            )
         return self.process
 
     def _is_ready(self, process: subprocess.Popen[bytes], deadline: float) -> bool:

@@ -25,7 +25,11 @@ def shrink(steps: list[Step], still_fails: Callable[[list[Step]], bool]) -> list
         fewer = [step for step in steps if step.action not in kinds]
         if fewer != steps and still_fails(fewer):
             steps = fewer
-    steps = _delete_steps(steps, still_fails, len(steps) // 3)
+    for name in sorted({step.arguments["name"] for step in steps if step.action == "create"}, reverse=True):
+        fewer = [step for step in steps if name not in (step.arguments.get("name"), step.arguments.get("kind"))]
+        if still_fails(fewer):
+            steps = fewer
+    steps = _delete_steps(steps, still_fails, len(steps) // 4)
     for index in range(len(steps)):
         while simpler := next((s for s in _simplify(steps, index) if still_fails(s)), None):
             steps = simpler

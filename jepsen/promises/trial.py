@@ -59,10 +59,10 @@ class Trial:
         except (NodeError, OSError) as error:
             self.violation = Violation("0: the node responds", f"{error}\n{self.node.log()}")
 
-    def finish(self) -> Violation | None:
-        """Lets all work end, and returns the first broken promise."""
+    def finish(self, drain: bool) -> Violation | None:
+        """With `drain`, lets all work end. Returns the first broken promise."""
         try:
-            if self.steps and not self.violation:
+            if drain and self.steps and not self.violation:
                 self._drain()
         except BrokenPromiseError as error:
             self.violation = error.violation
