@@ -14,6 +14,7 @@ mod people;
 mod processes;
 mod released_library;
 mod running_nodes;
+mod schedule_round_trip;
 mod scheduled_backups;
 mod settings;
 mod tidy;

@@ -12,7 +12,7 @@ use punctual_base::ids::{ChannelId, TenantId};
 use punctual_model::notice::Notify;
 use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::{http_call, notify};
-use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning};
+use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 
 /// Checking an item may read secret files, so only this many items with requests are checked in a batch or plan.
 const CHECKED_ITEMS_MAX: usize = 100;
@@ -35,7 +35,7 @@ impl Requests {
         }
     }
 
-    pub fn of_schedule(body: &wire::Schedule) -> Self {
+    pub fn of_schedule(body: &v1::Schedule) -> Self {
         let long_form = || long_form(body.kind.as_deref(), body.payload.as_ref()?);
         Self {
             http: body.http.clone().or_else(long_form),

@@ -11,9 +11,9 @@ use punctual_validate::convert::{execution_name, kind, labels, queue_name, worke
 use punctual_validate::defaults;
 use punctual_validate::issues::{At, Issues};
 use punctual_wire::limits::{self, Bound};
-use punctual_wire::{self as wire, Json};
+use punctual_wire::{self as wire, Json, v1};
 
-pub use answers::{claimed_out, queue_name_of, results_out, tenant_name};
+pub use answers::{accepts_logs, claimed_out, queue_name_of, results_out, tenant_name};
 
 /// Stands alone in the list of a claim's queues for all of them.
 pub const EVERY_QUEUE: &str = "*";
@@ -24,7 +24,7 @@ pub type Draw<'a> = &'a mut dyn FnMut() -> u32;
 /// Towards the leader. `None` when something was noted. `queue` is that of the path.
 pub fn claim(
     issues: &mut Issues,
-    wire: wire::Claim,
+    wire: v1::Claim,
     queue: Option<QueueId>,
     draw: Draw<'_>,
 ) -> Option<Claim> {

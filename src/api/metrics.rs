@@ -18,7 +18,7 @@ use crate::routes::Routes;
 use punctual_base::time::Millis;
 use punctual_leader::metric::{Figure, Kind, Value};
 use punctual_validate::problem::Code;
-use punctual_wire::FullSummary;
+use punctual_wire::v1::ControlSummary;
 
 /// Upper bounds of the latency buckets, in seconds.
 const BOUNDS: [f64; 10] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5, 20.0];
@@ -28,7 +28,7 @@ const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 const NO_ROUTE: &str = "none";
 
 /// The latest summary of the control plane, and until when it is valid on the monotonic clock.
-type Counted = parking_lot::Mutex<(Arc<FullSummary>, u64)>;
+type Counted = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
 
 punctual_leader::metrics! {
     /// Metrics that every node has of itself.

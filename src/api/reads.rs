@@ -22,9 +22,9 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
 use punctual_state::reader::{Found, Reader};
 use punctual_state::resident::Resident;
-use punctual_validate::convert::{chain, execution, queue, rule, schedule};
+use punctual_validate::convert::{execution, queue, rule, schedule};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Open executions of a schedule whose states one answer looks up.
 const OPEN_LOOKED_UP: usize = 100;
@@ -130,7 +130,7 @@ pub fn show_execution(
     tenant: &TenantId,
     found: &Found,
     payload: Option<Vec<u8>>,
-) -> wire::Execution {
+) -> v1::Execution {
     let lease_ends_at = match found {
         Found::Open(_, Some(lease)) => {
             Some(lease.effective_deadline(resident.cluster.took_office_at))
@@ -197,7 +197,7 @@ impl ScheduleView<'_> {
         status: &ScheduleStatus,
         open: wire::OpenCounts,
         is_basic: bool,
-    ) -> wire::FullSchedule {
+    ) -> v1::Schedule {
         let (row, compiled) = (self.row, self.rule.as_ref());
         let warnings = compiled.map(|c| rule::warnings(c, self.now.shown()));
         let mut warnings = warnings.unwrap_or_default();
@@ -289,7 +289,7 @@ pub fn read_schedule(
     call: &Call,
     tenant: &TenantId,
     id: &ScheduleId,
-) -> Result<(wire::FullSchedule, Revision), Error> {
+) -> Result<(v1::Schedule, Revision), Error> {
     read_schedule_of(api, call, tenant, id, None)
 }
 
@@ -303,7 +303,7 @@ pub fn read_schedule_of(
     tenant: &TenantId,
     id: &ScheduleId,
     written: Option<(u64, Revision)>,
-) -> Result<(wire::FullSchedule, Revision), Error> {
+) -> Result<(v1::Schedule, Revision), Error> {
     let now = api.leader.now();
     let reader = api.state(call);
     let (current, mut status) = schedule_rows(&reader, tenant, id)?;
@@ -328,8 +328,7 @@ pub fn read_schedule_of(
     }
     let row = view.row;
     let revision = written.map_or(row.revision, |(_, revision)| revision);
-    let mut full = view.show(&status, open, !call.rights.sees_payloads());
-    let shown = &mut full.base;
+    let mut shown = view.show(&status, open, !call.rights.sees_payloads());
     shown.revision = call.told(revision);
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
@@ -342,7 +341,7 @@ pub fn read_schedule_of(
     if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
         told.upcoming = upcoming(status.next, rule, UPCOMING);
     }
-    Ok((full, revision))
+    Ok((shown, revision))
 }
 
 /// Reads and shows one execution.
@@ -355,7 +354,7 @@ pub fn read_execution(
     tenant: &TenantId,
     id: &ExecutionId,
     image: Image,
-) -> Result<(wire::FullExecution, Revision), Error> {
+) -> Result<(v1::Execution, Revision), Error> {
     let now = api.leader.now();
     let reader = api.state(call);
     let mut found = execution_rows(&reader, tenant, id)?;
@@ -374,8 +373,7 @@ pub fn read_execution(
     let now = now.max(reader.now());
     let mut shown = show_execution((&reader, now), tenant, &found, payload);
     shown.execution_id = call.told_id(id).unwrap_or_default();
-    let added = chain::execution_added(found.execution());
-    let shown = wire::Extended::new(call.rights.shown_execution(shown), added);
+    let shown = call.rights.shown_execution(shown);
     Ok((shown, found.execution().revision))
 }
 

@@ -16,7 +16,8 @@ use super::{
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
-use punctual_wire::{Instant, Pause, Span, Token};
+use punctual_wire::v1::Token;
+use punctual_wire::{Instant, Pause, Span};
 
 /// A distributed job scheduler.
 #[derive(Debug, Parser)]

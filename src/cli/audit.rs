@@ -11,7 +11,7 @@ use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::AuditFilter;
-use punctual_wire::{AuditRecord, AuditRecordAdded, Extended};
+use punctual_wire::v1::AuditRecord;
 
 /// Verbs of `audit`.
 #[derive(Debug, Subcommand)]
@@ -47,8 +47,8 @@ pub(super) struct List {
 }
 
 /// A record's reason, preceded by the provider's error or the replaced values.
-pub(crate) fn explanation(record: &Extended<AuditRecord, AuditRecordAdded>) -> String {
-    let parts = record.added.detail.iter().chain(&record.base.reason);
+pub(crate) fn explanation(record: &AuditRecord) -> String {
+    let parts = record.detail.iter().chain(&record.reason);
     Vec::from_iter(parts.map(String::as_str)).join(" | ")
 }
 
@@ -73,29 +73,22 @@ pub(super) async fn run(
             page_size: Some(size),
             cursor,
         };
-        async move { client.list_audit_extended(&filter).await }
+        async move { client.v1().list_audit(&filter).await }
     };
     let headings = ["AT", "WHO", "ACTION", "TENANT", "ID", "WHY"];
-    paging::list(
-        &list.page,
-        output,
-        &headings,
-        fetch,
-        |record: &Extended<AuditRecord, AuditRecordAdded>| {
-            let r = &record.base;
-            vec![
-                shown(Some(r.at)),
-                r.actor.clone(),
-                r.action.clone(),
-                r.tenant.clone().unwrap_or_default(),
-                match &record.added.filter {
-                    Some(filter) => format!("{} {filter}", r.id),
-                    None => r.id.clone(),
-                },
-                explanation(record),
-            ]
-        },
-    )
+    paging::list(&list.page, output, &headings, fetch, |r: &AuditRecord| {
+        vec![
+            shown(Some(r.at)),
+            r.actor.clone(),
+            r.action.clone(),
+            r.tenant.clone().unwrap_or_default(),
+            match &r.filter {
+                Some(filter) => format!("{} {filter}", r.id),
+                None => r.id.clone(),
+            },
+            explanation(r),
+        ]
+    })
     .await?;
     Ok(Code::Ok)
 }

@@ -20,7 +20,8 @@ use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_base::width;
 use punctual_client::{Call, Client, Method};
-use punctual_wire::{Claim, Lease, ReportAction, ReportItem, ReportStatus};
+use punctual_wire::v1::{Claim, Lease};
+use punctual_wire::{ReportAction, ReportItem, ReportStatus};
 
 /// Executions in one call of the batched steps.
 const BATCH: u32 = 100;
@@ -156,7 +157,13 @@ impl Step<'_> {
                 self.client.submit_for_id(item).await?;
             } else {
                 let items = vec![item; width::to_usize(size.into())];
-                let results = self.client.submit_executions(&items).await?.value.items;
+                let results = self
+                    .client
+                    .v1()
+                    .submit_executions(&items)
+                    .await?
+                    .value
+                    .items;
                 if let Some(problem) = results.into_iter().find_map(|it| it.result.problem) {
                     return Err(punctual_client::Error::Problem(Box::new(problem)).into());
                 }
@@ -168,12 +175,10 @@ impl Step<'_> {
 
     /// As `punctual worker` does it: each claim reports what the last one brought.
     async fn work(&self, number: u32) -> Result<(), Failure> {
-        let mut claim = Claim {
-            worker_id: format!("{}-{number}", self.queue),
-            queues: Some(vec![self.queue.to_owned()]),
-            max: Some(self.size),
-            ..Claim::default()
-        };
+        let mut claim = Claim::default();
+        claim.worker_id = format!("{}-{number}", self.queue);
+        claim.queues = Some(vec![self.queue.to_owned()]);
+        claim.max = Some(self.size);
         while self.done.get() < self.count {
             if self.moved_at.get().elapsed() > PATIENCE {
                 return Err(Failure::other(format!(
@@ -184,7 +189,7 @@ impl Step<'_> {
             }
             claim.wait_ms = Some(if claim.reports.is_empty() { 100 } else { 0 });
             let sent = Instant::now();
-            let answer = self.client.claim(&claim).await?.value;
+            let answer = self.client.v1().claim(&claim).await?.value;
             let accepted = answer
                 .reports
                 .iter()

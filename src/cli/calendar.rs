@@ -16,7 +16,8 @@ use punctual_base::text;
 use punctual_base::time::Clock;
 use punctual_client::{Answer, Client, Error};
 use punctual_import::holidays;
-use punctual_wire::{Calendar, Move, Moves, Schedule};
+use punctual_wire::v1::Schedule;
+use punctual_wire::{Calendar, Move, Moves};
 
 /// Verbs of `calendar`.
 #[derive(Debug, Subcommand)]
@@ -123,6 +124,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             client.get_calendar(name).await?;
             let fetch = |size, cursor: Option<String>| async move {
                 client
+                    .v1()
                     .calendar_schedules(name, Some(size), cursor.as_deref())
                     .await
             };

@@ -19,9 +19,10 @@ use super::logs;
 use super::output::Output;
 use super::retry;
 use punctual_client::{Answer, Client};
+use punctual_wire::v1::Execution;
 use punctual_wire::{
-    Cancel, CancelMode, Cancelled, DeadLetterChoice, Execution, ExecutionState, Instant, Replay,
-    Reschedule, Span,
+    Cancel, CancelMode, Cancelled, DeadLetterChoice, ExecutionState, Instant, Replay, Reschedule,
+    Span,
 };
 
 /// Wait of a bare `--wait`.
@@ -175,7 +176,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 delay,
                 reason,
             };
-            let answer = client.reschedule_execution(&execution, &body).await?;
+            let answer = client.v1().reschedule_execution(&execution, &body).await?;
             output.answer(&answer, |e| show_moved(e, output));
             Ok(Code::Ok)
         }
@@ -185,7 +186,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 
 /// Shows an execution; of one that waits also for what, which only the leader knows for certain.
 async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, Failure> {
-    let mut answer = client.get_execution(execution, Duration::ZERO).await?;
+    let mut answer = client.v1().get_execution(execution, Duration::ZERO).await?;
     if answer.value.waiting_for.is_some() && !output.is_json() {
         // An older server does not know the call: then its own few words are shown.
         let explained = client.explain_execution(execution).await.ok();
@@ -195,7 +196,7 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
             .map(explain::sentence)
             .or(answer.value.waiting_for);
     }
-    output.answer(&answer, |e| show(e, &answer.added(), output));
+    output.answer(&answer, |e| show(e, output));
     Ok(Code::Ok)
 }
 
@@ -223,7 +224,7 @@ pub(super) async fn replay(
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let answer = client.replay_execution(execution, body).await?;
+    let answer = client.v1().replay_execution(execution, body).await?;
     let what = match answer.outcome.as_deref() {
         Some("existing") => "was already replayed as",
         _ => "runs again as",
@@ -257,7 +258,7 @@ async fn discard(
         filter: None,
         reason,
     };
-    let answer = client.discard_dead_letters(&body).await?;
+    let answer = client.v1().discard_dead_letters(&body).await?;
     let items = &answer.value.items;
     output.answer(&answer, |_| {
         for item in items {
@@ -277,8 +278,8 @@ async fn discard(
 async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code, Failure> {
     let body = submit.job.body()?;
     let answer = match submit.keep_latest {
-        true => client.submit_latest(&body, submit.dry_run).await?,
-        false => client.submit_execution(&body, submit.dry_run).await?,
+        true => client.v1().submit_latest(&body, submit.dry_run).await?,
+        false => client.v1().submit_execution(&body, submit.dry_run).await?,
     };
     super::http_call::show_warnings(&answer, output);
     if let Some(wait) = submit.wait {
@@ -307,12 +308,12 @@ pub(super) async fn wait_for(
     let until = tokio::time::Instant::now() + wait;
     loop {
         let left = until.saturating_duration_since(tokio::time::Instant::now());
-        let answer: Answer<Execution> = client.get_execution(execution, left).await?;
+        let answer: Answer<Execution> = client.v1().get_execution(execution, left).await?;
         let state = answer.value.state;
         // A newer server may have final states that this version does not know.
         let has_ended = state.is_final() || answer.value.finished_at.is_some();
         if has_ended || left.is_zero() {
-            output.answer(&answer, |e| show(e, &answer.added(), output));
+            output.answer(&answer, |e| show(e, output));
             return Ok(match state {
                 ExecutionState::Succeeded => Code::Ok,
                 _ if has_ended => Code::Unsuccessful,

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::output::Output;
 use punctual_base::terminal::{self, Colours};
 use punctual_client::{Client, ExecutionFilter, ListFilter, LogQuery};
-use punctual_wire::{ExecutionState, LogEntry, ScheduleAdded};
+use punctual_wire::{ExecutionState, LogEntry};
 
 /// How long one request waits for output.
 const POLL: Duration = Duration::from_secs(20);
@@ -78,7 +78,7 @@ pub(super) async fn of_schedule(
             },
             ..ExecutionFilter::default()
         };
-        let open = client.list_executions(&filter).await?.value.items;
+        let open = client.v1().list_executions(&filter).await?.value.items;
         let newest = open
             .into_iter()
             .max_by_key(|execution| execution.due_at.map(|at| at.0));
@@ -94,8 +94,8 @@ pub(super) async fn of_schedule(
         .await?;
     }
     if id.is_none() {
-        let schedule = client.get_schedule(name).await?;
-        let is_on_every_host = schedule.added::<ScheduleAdded>().each.is_some();
+        let schedule = client.v1().get_schedule(name).await?;
+        let is_on_every_host = schedule.value.each.is_some();
         let last = schedule.value.status.and_then(|status| status.last);
         id = last.map(|last| last.execution_id);
         if let Some(run) = id.as_ref().filter(|_| is_on_every_host) {
@@ -133,7 +133,7 @@ pub(super) async fn follow_to_end(
             .unwrap_or(Ok(Code::StillOpen))?,
         None => following.await?,
     };
-    let execution = client.get_execution(id, Duration::ZERO).await?.value;
+    let execution = client.v1().get_execution(id, Duration::ZERO).await?.value;
     let error = execution
         .attempts
         .last()

@@ -10,9 +10,10 @@ use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::progress::{Progress, STEP};
 use punctual_client::{Answer, Client, Steer};
+use punctual_wire::v1::{Backfill, Operation};
 use punctual_wire::{
-    Backfill, CancelMode, CreateOperation, ExecutionState, Instant, Operation, OperationAction,
-    OperationFilter, OperationObstacle, OperationState, Overlap, Span, SteerOperation,
+    CancelMode, CreateOperation, ExecutionState, Instant, OperationAction, OperationFilter,
+    OperationObstacle, OperationState, Overlap, Span, SteerOperation,
 };
 
 /// Verbs of `operation`.
@@ -204,7 +205,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     match verb {
         Verb::Start(start) => self::start(*start, client, output).await?,
         Verb::Get { operation } => {
-            let answer = client.get_operation(&operation).await?;
+            let answer = client.v1().get_operation(&operation).await?;
             output.answer(&answer, |o| show(o, output));
         }
         Verb::List(page) => list(&page, client, output).await?,
@@ -242,7 +243,7 @@ async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Fai
     if let (Some(fields), Some(set)) = (body.as_object_mut(), start.set) {
         fields.insert("set".to_owned(), set);
     }
-    let answer = client.create_operation(&body, care.dry_run).await?;
+    let answer = client.v1().create_operation(&body, care.dry_run).await?;
     follow(answer, care.wait, client, output).await
 }
 
@@ -252,7 +253,7 @@ pub(super) async fn backfill(
     output: &Output,
 ) -> Result<(), Failure> {
     let care = range.care;
-    let body = Backfill {
+    let body: Backfill = punctual_wire::Fields::<Backfill> {
         from: range.from,
         to: range.to,
         overlap: range.overlap,
@@ -261,15 +262,18 @@ pub(super) async fn backfill(
         ramp: care.ramp,
         canary: care.canary,
         max_failed: care.max_failed,
-    };
+    }
+    .into();
     let answer = match range.skip_succeeded {
         true => {
             client
+                .v1()
                 .backfill_gaps(&range.schedule, &body, care.dry_run)
                 .await?
         }
         false => {
             client
+                .v1()
                 .backfill_schedule(&range.schedule, &body, care.dry_run)
                 .await?
         }
@@ -315,7 +319,7 @@ async fn follow(
         let text = format!("{} done, {} left", o.done, count(o.left, o.at_least));
         progress.show((!o.at_least).then_some((o.done, o.done + o.left)), &text);
         tokio::time::sleep(STEP).await;
-        answer = client.get_operation(&id).await?;
+        answer = client.v1().get_operation(&id).await?;
     }
     drop(progress);
     output.answer(&answer, |o| show(o, output));
@@ -352,7 +356,10 @@ async fn steer(which: Which, to: Steer, client: &Client, output: &Output) -> Res
     let body = SteerOperation {
         reason: which.reason,
     };
-    let answer = client.steer_operation(&which.operation, to, &body).await?;
+    let answer = client
+        .v1()
+        .steer_operation(&which.operation, to, &body)
+        .await?;
     output.answer(&answer, |o| show(o, output));
     Ok(())
 }
@@ -422,7 +429,10 @@ fn show(o: &Operation, output: &Output) {
 
 async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let fetch = |size, cursor: Option<String>| async move {
-        client.list_operations(Some(size), cursor.as_deref()).await
+        client
+            .v1()
+            .list_operations(Some(size), cursor.as_deref())
+            .await
     };
     let headings = [
         "OPERATION",

@@ -76,27 +76,10 @@ pub(super) async fn list<T, F>(
     args: &PageArgs,
     output: &Output,
     headings: &[&str],
-    fetch: impl FnMut(u32, Option<String>) -> F,
+    mut fetch: impl FnMut(u32, Option<String>) -> F,
     row: impl Fn(&T) -> Vec<String>,
 ) -> Result<(), Failure>
 where
-    T: serde::Serialize + serde::de::DeserializeOwned,
-    F: Future<Output = Result<Answer<Page<T>>, Error>>,
-{
-    let row = |item: &T, _: &serde::de::IgnoredAny| row(item);
-    list_extended(args, output, headings, fetch, row).await
-}
-
-/// [`list`] for items that have the fields of `A` beside those of `T`.
-pub(super) async fn list_extended<T, A, F>(
-    args: &PageArgs,
-    output: &Output,
-    headings: &[&str],
-    mut fetch: impl FnMut(u32, Option<String>) -> F,
-    row: impl Fn(&T, &A) -> Vec<String>,
-) -> Result<(), Failure>
-where
-    A: Default + serde::de::DeserializeOwned,
     T: serde::Serialize + serde::de::DeserializeOwned,
     F: Future<Output = Result<Answer<Page<T>>, Error>>,
 {
@@ -108,9 +91,7 @@ where
         let have = u32::try_from(rows.len()).unwrap_or(u32::MAX);
         let want = args.most().saturating_sub(have).min(PAGE_MAX);
         let page = fetch(want, cursor).await?;
-        let mut added = page.added::<Page<A>>().items.into_iter();
-        let row = |item: &T| row(item, &added.next().unwrap_or_default());
-        rows.extend(super::newer_server::rows(&page, headings, row));
+        rows.extend(super::newer_server::rows(&page, headings, &row));
         if output.is_json() {
             let page: Page<Json> = serde_json::from_str(&page.text).unwrap_or_default();
             sent.extend(page.items);

@@ -288,15 +288,14 @@ fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
 }
 
 async fn stats(queue: &str, client: &Client, output: &Output) -> Result<(), Failure> {
-    let answer = client.queue_stats_extended(queue).await?;
-    output.answer(&answer, |stats| {
-        let s = &stats.base;
+    let answer = client.v1().queue_stats(queue).await?;
+    output.answer(&answer, |s| {
         output.record(&[
             ("queue", s.queue.clone()),
             ("open", backlog(&s.backlog)),
             ("oldest due", shown(s.oldest_due_at)),
             ("waited", s.oldest_wait_ms.map(millis).unwrap_or_default()),
-            ("dead letters", dead_letters(&stats.added.dead_letters)),
+            ("dead letters", dead_letters(&s.dead_letters)),
         ]);
         let rows: Vec<_> = s
             .tenants

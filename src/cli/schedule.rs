@@ -21,9 +21,10 @@ use super::operation;
 use super::output::Output;
 use super::paging::{self, ListArgs, PageArgs};
 use punctual_client::{Client, ListFilter};
+use punctual_wire::v1::{Generation, OccurrenceRecord, Schedule};
 use punctual_wire::{
-    CatchUp, ExecutionState, Generation, OccurrenceKind, OccurrenceRecord, OccurrenceRecordAdded,
-    Overlap, PauseSchedule, ResumeSchedule, Schedule, ScheduleAdded, TriggerSchedule,
+    CatchUp, ExecutionState, OccurrenceKind, Overlap, PauseSchedule, ResumeSchedule,
+    TriggerSchedule,
 };
 
 /// Verbs of `schedule`.
@@ -147,12 +148,6 @@ pub(super) struct Trigger {
     reason: Option<String>,
 }
 
-/// The added fields of the schedule inside a response.
-#[derive(Default, serde::Deserialize)]
-struct Nested {
-    schedule: ScheduleAdded,
-}
-
 /// Reads a word of the API's vocabulary for clap.
 pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_value(Value::from(text)).map_err(|e| e.to_string())
@@ -163,8 +158,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Put(put) => define::put(*put, client, output).await?,
         Verb::Set(set) => define::set(*set, client, output).await?,
         Verb::Get { schedule } => {
-            let answer = client.get_schedule(&schedule).await?;
-            output.answer(&answer, |s| show(s, &answer.added(), output));
+            let answer = client.v1().get_schedule(&schedule).await?;
+            output.answer(&answer, |s| show(s, output));
         }
         Verb::List(list) => self::list(list, client, output).await?,
         Verb::Delete {
@@ -178,8 +173,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             until,
         } => {
             let body = PauseSchedule { reason, until };
-            let answer = client.pause_schedule(&schedule, &body).await?;
-            output.answer(&answer, |s| show(s, &answer.added(), output));
+            let answer = client.v1().pause_schedule(&schedule, &body).await?;
+            output.answer(&answer, |s| show(s, output));
         }
         Verb::Resume(resume) => self::resume(resume, client, output).await?,
         Verb::Trigger(trigger) => return self::trigger(trigger, client, output).await,
@@ -258,23 +253,23 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
             ..list.filter(size, cursor)
         };
         let contains = list.contains.as_deref();
-        async move { client.search_schedules(&filter, contains).await }
+        async move { client.v1().search_schedules(&filter, contains).await }
     };
     let headings = ["SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST"];
-    let row = |s: &Schedule, added: &ScheduleAdded| {
+    let row = |s: &Schedule| {
         let status = s.status.clone().unwrap_or_default();
         let last = status.last.map_or("", |l| l.state.as_str());
         vec![
             s.schedule_id.clone().unwrap_or_default(),
             state(&status.state),
-            chain::rule(&s.rule, added) + added.each.as_ref().map_or("", |_| " on every host"),
+            chain::rule(s) + s.each.as_ref().map_or("", |_| " on every host"),
             s.rule.time_zone.clone().unwrap_or_default(),
             s.queue.clone().unwrap_or_default(),
             shown(status.next.map(|n| n.due_at)),
             last.to_owned(),
         ]
     };
-    paging::list_extended(&list.page, output, &headings, fetch, row).await
+    paging::list(&list.page, output, &headings, fetch, row).await
 }
 
 fn state(state: &punctual_wire::ScheduleState) -> String {
@@ -282,7 +277,7 @@ fn state(state: &punctual_wire::ScheduleState) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn show(schedule: &Schedule, added: &ScheduleAdded, output: &Output) {
+fn show(schedule: &Schedule, output: &Output) {
     let status = schedule.status.clone().unwrap_or_default();
     let paused = status
         .paused
@@ -297,8 +292,8 @@ fn show(schedule: &Schedule, added: &ScheduleAdded, output: &Output) {
         ),
         ("state", state(&status.state)),
         ("paused", paused.unwrap_or_default()),
-        ("rule", chain::rule(&schedule.rule, added)),
-        ("runs on", chain::hosts(added)),
+        ("rule", chain::rule(schedule)),
+        ("runs on", chain::hosts(schedule)),
         (
             "time zone",
             schedule.rule.time_zone.clone().unwrap_or_default(),
@@ -375,6 +370,7 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
         catch_up_max: resume.catch_up_max,
     };
     let answer = client
+        .v1()
         .resume_schedule(&resume.schedule, &body, resume.dry_run)
         .await?;
     output.answer(&answer, |r| {
@@ -384,7 +380,7 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
             "caught up"
         };
         output.line(&format!("{would} {}, skipped {}", r.caught_up, r.skipped));
-        show(&r.schedule, &answer.added::<Nested>().schedule, output);
+        show(&r.schedule, output);
     });
     Ok(())
 }
@@ -419,19 +415,20 @@ async fn occurrences(
 ) -> Result<(), Failure> {
     let fetch = |size, cursor: Option<String>| async move {
         client
+            .v1()
             .occurrences(schedule, Some(size), cursor.as_deref())
             .await
     };
     let headings = ["NOMINAL", "OUTCOME", "COUNT", "EXECUTION", "UNTIL"];
-    let row = |o: &OccurrenceRecord, added: &OccurrenceRecordAdded| {
+    let row = |o: &OccurrenceRecord| {
         let outcome = match o.kind {
             OccurrenceKind::Execution => {
                 let by_hand = o.triggered_at.map_or("", |_| " (triggered manually)");
                 format!("{}{by_hand}", o.state.map_or("", ExecutionState::as_str))
             }
             OccurrenceKind::Skipped => {
-                let reason = added.parent_reason.as_ref().or(o.reason.as_ref());
-                let parent = added.parent.as_ref().map(|name| format!(" ({name})"));
+                let reason = o.parent_reason.as_ref().or(o.reason.as_ref());
+                let parent = o.parent.as_ref().map(|name| format!(" ({name})"));
                 format!(
                     "skipped: {}{}",
                     reason.map_or("?", String::as_str),
@@ -451,7 +448,7 @@ async fn occurrences(
             shown(o.to),
         ]
     };
-    paging::list_extended(page, output, &headings, fetch, row).await
+    paging::list(page, output, &headings, fetch, row).await
 }
 
 async fn generations(
@@ -462,20 +459,21 @@ async fn generations(
 ) -> Result<(), Failure> {
     let fetch = |size, cursor: Option<String>| async move {
         client
+            .v1()
             .generations(schedule, Some(size), cursor.as_deref())
             .await
     };
     let headings = ["GENERATION", "SINCE", "RULE", "ZONE", "KIND", "QUEUE"];
-    let row = |g: &Generation, added: &Nested| {
+    let row = |g: &Generation| {
         let schedule = &g.schedule;
         vec![
             g.generation.to_string(),
             shown(g.since),
-            chain::rule(&schedule.rule, &added.schedule),
+            chain::rule(schedule),
             schedule.rule.time_zone.clone().unwrap_or_default(),
             schedule.kind.clone().unwrap_or_default(),
             schedule.queue.clone().unwrap_or_default(),
         ]
     };
-    paging::list_extended(page, output, &headings, fetch, row).await
+    paging::list(page, output, &headings, fetch, row).await
 }

@@ -196,6 +196,7 @@ impl Put {
 async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(), Failure> {
     let (name, reason) = (&delete.name, delete.reason.as_deref());
     let answer = client
+        .v1()
         .delete_tenant(name, delete.hold, reason, delete.dry_run)
         .await?;
     output.answer(&answer, |it| {

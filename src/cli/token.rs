@@ -11,7 +11,8 @@ use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::{Answer, Client};
-use punctual_wire::{CreateToken, Extended, NewToken, Role, RotateToken, Span, Token, TokenGrants};
+use punctual_wire::v1::{CreateToken, NewToken, Token};
+use punctual_wire::{Fields, Role, RotateToken, Span};
 
 /// Verbs of `token`.
 #[derive(Debug, Subcommand)]
@@ -85,27 +86,26 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     match verb {
         Verb::Create(create) => {
             let is_minted = create.mint;
-            let body = CreateToken {
+            let body: CreateToken = Fields::<CreateToken> {
                 token: create.token,
                 roles: some(create.roles),
                 tenants: some(create.tenants),
                 queues: some(create.queues),
                 payloads: create.payloads.then_some(true),
                 expires_in: create.expires_in.map(|d| Span(d.into())),
-            };
-            let mut grants = TokenGrants::default();
-            (grants.collections, grants.providers) =
-                (some(create.collections), some(create.providers));
-            let body = Extended::new(body, grants);
+                collections: some(create.collections),
+                providers: some(create.providers),
+            }
+            .into();
             let answer = match is_minted {
-                true => client.mint_token_extended(&body).await?,
-                false => client.create_token_extended(&body).await?,
+                true => client.v1().mint_token(&body).await?,
+                false => client.v1().create_token(&body).await?,
             };
             tell(&answer, output);
         }
         Verb::List(page) => list(&page, client, output).await?,
         Verb::Show => {
-            let answer = client.own_token().await?;
+            let answer = client.v1().own_token().await?;
             output.answer(&answer, |token| {
                 let headings = HEADINGS.iter().map(|heading| heading.to_ascii_lowercase());
                 let headings: Vec<String> = headings.collect();
@@ -117,7 +117,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let body = RotateToken {
                 keep_old: Some(Span(keep_old.into())),
             };
-            tell(&client.rotate_token(&token, &body).await?, output);
+            tell(&client.v1().rotate_token(&token, &body).await?, output);
         }
         Verb::Revoke { token } => {
             let answer = client.revoke_token(&token).await?;
@@ -158,7 +158,7 @@ fn cells(token: &Token) -> Vec<String> {
 
 async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let fetch = |size, cursor: Option<String>| async move {
-        client.list_tokens(Some(size), cursor.as_deref()).await
+        client.v1().list_tokens(Some(size), cursor.as_deref()).await
     };
     paging::list(page, output, &HEADINGS, fetch, cells).await
 }

@@ -3,8 +3,9 @@
 use serde::Serialize;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Items, Method, segment};
-use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, KeyedResults, Page};
+use super::{Answer, Call, Client, Error, Items, Method, V1, segment};
+use punctual_wire::v1::SubmitBatchResult;
+use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, Page};
 
 /// Which batches a list shows.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +48,7 @@ impl Client {
     }
 
     /// Creates an empty batch; `body` is a [`punctual_wire::CreateBatch`] or JSON of that form. Add its members with
-    /// [`Client::add_to_batch`], then call [`Client::seal_batch`].
+    /// [`V1::add_to_batch`], then call [`Client::seal_batch`].
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 429 `quota_exceeded`.
@@ -57,26 +58,6 @@ impl Client {
     ) -> Result<Answer<Batch>, Error> {
         let call = Self::with_body(Method::Post, self.tenant_path("batches"), body)?;
         self.batch_call(call).await
-    }
-
-    /// Submits up to 1,000 executions as members of a batch. Each is accepted or rejected on its own, and the results are in
-    /// the same order. A job adds to its own sealed batch by passing its execution id as `added_by`.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed`. A rejected item says so in its own result.
-    pub async fn add_to_batch<B: Serialize + Sync>(
-        &self,
-        batch: &str,
-        items: &[B],
-        added_by: Option<&str>,
-    ) -> Result<Answer<KeyedResults>, Error> {
-        let path = self.tenant_path("executions:batch");
-        let call = Self::with_body(Method::Post, path, &Items { items })?
-            .query("batch", Some(batch))
-            .query("added_by", added_by);
-        let results: Answer<KeyedResults> = self.call(call).await?;
-        let is_whole = results.value.items.len() == items.len();
-        results.require(is_whole, "a result for each item")
     }
 
     /// Marks a batch as complete, so that it ends when its last member does.
@@ -186,5 +167,27 @@ impl Client {
         let path = self.tenant_path(&format!("hosts/{}", segment(host)));
         self.call(Call::new(Method::Delete, path).query("reason", reason))
             .await
+    }
+}
+
+impl V1<'_> {
+    /// Submits up to 1,000 executions as members of a batch. Each is accepted or rejected on its own, and the results are in
+    /// the same order. A job adds to its own sealed batch by passing its execution id as `added_by`.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed`. A rejected item says so in its own result.
+    pub async fn add_to_batch<B: Serialize + Sync>(
+        self,
+        batch: &str,
+        items: &[B],
+        added_by: Option<&str>,
+    ) -> Result<Answer<SubmitBatchResult>, Error> {
+        let path = self.client.tenant_path("executions:batch");
+        let call = Client::with_body(Method::Post, path, &Items { items })?
+            .query("batch", Some(batch))
+            .query("added_by", added_by);
+        let results: Answer<SubmitBatchResult> = self.client.call(call).await?;
+        let is_whole = results.value.items.len() == items.len();
+        results.require(is_whole, "a result for each item")
     }
 }

@@ -3,8 +3,9 @@
 use serde::Serialize;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{Calendar, Forecast, Instant, Page, PutTzdata, Schedule, Tzdata};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::Schedule;
+use punctual_wire::{Calendar, Forecast, Instant, Page, PutTzdata, Tzdata};
 
 impl Client {
     fn calendar_path(&self, name: &str, rest: &str) -> String {
@@ -59,22 +60,6 @@ impl Client {
             .await
     }
 
-    /// One page of the schedules that name a calendar.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub async fn calendar_schedules(
-        &self,
-        name: &str,
-        page_size: Option<u32>,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Page<Schedule>>, Error> {
-        self.call(
-            paged(self.tenant_path("schedules"), page_size, cursor).query("calendar", Some(name)),
-        )
-        .await
-    }
-
     /// Deletes a calendar that no schedule names.
     ///
     /// # Errors
@@ -125,6 +110,26 @@ impl Client {
             .query("start", start)
             .query("minutes", minutes);
         self.call(call.query("tenant", tenant).query("queue", queue))
+            .await
+    }
+}
+
+impl V1<'_> {
+    /// One page of the schedules that name a calendar.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn calendar_schedules(
+        self,
+        name: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        self.client
+            .call(
+                paged(self.client.tenant_path("schedules"), page_size, cursor)
+                    .query("calendar", Some(name)),
+            )
             .await
     }
 }

@@ -297,13 +297,17 @@ impl<T> Answer<T> {
         serde_json::from_str::<Warned>(&self.text).map_or_else(|_| Vec::new(), |body| body.warnings)
     }
 
-    /// The fields that the response has beyond those of `T`, such as [`punctual_wire::ScheduleAdded`], or a
-    /// [`Page`](punctual_wire::Page) of them. They have their defaults if the server is older.
-    #[must_use]
-    pub fn added<A: DeserializeOwned + Default>(&self) -> A {
-        serde_json::from_str(&self.text)
-            .or_else(|_| lenient::read(&self.text).map(|(added, _unknown)| added))
-            .unwrap_or_default()
+    /// The same response with its body converted.
+    pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Answer<U> {
+        Answer {
+            value: convert(self.value),
+            text: self.text,
+            status: self.status,
+            revision: self.revision,
+            outcome: self.outcome,
+            log_index: self.log_index,
+            replayed: self.replayed,
+        }
     }
 
     /// Most fields have defaults, so any JSON object parses. This rejects one that lacks what Punctual always sends.

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{
-    ControlSummary, Execution, Overlap, Page, Plan, ProviderInstance, ProviderJob, ResourceHealth,
-    SteerResource, TriggerSchedule, system,
-};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::{ControlSummary, Execution, Plan, ProviderJob, ResourceHealth};
+use punctual_wire::{Overlap, Page, ProviderInstance, SteerResource, TriggerSchedule, system};
 
 /// Which health rows are listed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,25 +27,27 @@ impl Client {
     ) -> Result<Answer<Page<ProviderInstance>>, Error> {
         self.call(paged("/v1/providers", page_size, cursor)).await
     }
+}
 
+impl V1<'_> {
     /// One page of the jobs without a manifest that the provider's last complete scan found.
     pub async fn list_unmanaged_jobs(
-        &self,
+        self,
         provider: &str,
         page_size: Option<u32>,
         cursor: Option<&str>,
     ) -> Result<Answer<Page<ProviderJob>>, Error> {
         let path = format!("/v1/providers/{}/unmanaged", segment(provider));
-        self.call(paged(path, page_size, cursor)).await
+        self.client.call(paged(path, page_size, cursor)).await
     }
 
-    /// Starts a scan, and waits for its end as [`Client::get_execution`] does.
+    /// Starts a scan, and waits for its end as [`V1::get_execution`] does.
     pub async fn scan_provider(
-        &self,
+        self,
         provider: &str,
         wait: Duration,
     ) -> Result<Answer<Execution>, Error> {
-        let mut client = self.clone();
+        let mut client = self.client.clone();
         system::TENANT.clone_into(&mut client.options.tenant);
         // One that is under way may have begun before the change that the caller wants found.
         let body = TriggerSchedule {
@@ -59,13 +59,14 @@ impl Client {
             .await?
             .value;
         client
+            .v1()
             .get_execution(&scan.execution_id.unwrap_or_default(), wait)
             .await
     }
 
     /// One page of health rows, by kind and name.
     pub async fn list_drift(
-        &self,
+        self,
         filter: DriftFilter<'_>,
         page_size: Option<u32>,
         cursor: Option<&str>,
@@ -74,36 +75,39 @@ impl Client {
             .query("collection", filter.collection)
             .query("provider", filter.provider)
             .query("sync", filter.sync);
-        self.call(call).await
+        self.client.call(call).await
     }
 
     /// Resources by state, backlog, ages, denials and providers.
-    pub async fn get_control_summary(&self) -> Result<Answer<ControlSummary>, Error> {
-        self.read("/v1/drift:summary".to_owned()).await
+    pub async fn get_control_summary(self) -> Result<Answer<ControlSummary>, Error> {
+        self.client.read("/v1/drift:summary".to_owned()).await
     }
 
     /// Whether a resource is as its manifest says, and what to do if not.
     pub async fn get_resource_health(
-        &self,
+        self,
         resource: &str,
     ) -> Result<Answer<ResourceHealth>, Error> {
-        self.read(format!("/v1/resources/{}/health", segment(resource)))
+        self.client
+            .read(format!("/v1/resources/{}/health", segment(resource)))
             .await
     }
 
     /// Observes, repairs or pauses a resource, or decides about its operation.
     pub async fn steer_resource(
-        &self,
+        self,
         resource: &str,
         body: &SteerResource,
     ) -> Result<Answer<ResourceHealth>, Error> {
         let path = format!("/v1/resources/{}:steer", segment(resource));
-        self.call(Self::with_body(Method::Post, path, body)?).await
+        self.client
+            .call(Client::with_body(Method::Post, path, body)?)
+            .await
     }
 
     /// Stores a plan that makes what was observed the desired state.
-    pub async fn accept_drift(&self, resource: &str) -> Result<Answer<Plan>, Error> {
+    pub async fn accept_drift(self, resource: &str) -> Result<Answer<Plan>, Error> {
         let path = format!("/v1/resources/{}:accept", segment(resource));
-        self.call(Call::repeatable_post(&path)).await
+        self.client.call(Call::repeatable_post(&path)).await
     }
 }

@@ -8,9 +8,7 @@ use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, Vis
 
 /// Whether `T` is a struct and `text` is not an object, or has members of which none is a field of `T`.
 pub(super) fn is_foreign<T: DeserializeOwned>(text: &str) -> bool {
-    let mut fields = None;
-    let _always_fails = T::deserialize(FieldsOf(&mut fields));
-    let Some(fields) = fields else {
+    let Some(fields) = field_names::<T>() else {
         return false;
     };
     let mut is_own = false;
@@ -18,6 +16,13 @@ pub(super) fn is_foreign<T: DeserializeOwned>(text: &str) -> bool {
     let _stopped =
         serde_json::Deserializer::from_str(text).deserialize_map(FindField(fields, &mut is_own));
     !is_own
+}
+
+/// The JSON names of the fields of `T`; `None` if it is not a struct.
+pub(super) fn field_names<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
+    let mut fields = None;
+    let _always_fails = T::deserialize(FieldsOf(&mut fields));
+    fields
 }
 
 /// Learns the field names of the type that is deserialized from it.

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, segment};
-use punctual_wire::{
-    CreateToken, Extended, FixDrift, Json, NewToken, OperationRecord, Page, Plan, PlanDecision,
-    TestedPlans, TokenGrants,
-};
+use super::{Answer, Call, Client, Error, V1, segment};
+use punctual_wire::v1::Plan;
+use punctual_wire::{FixDrift, Json, OperationRecord, Page, PlanDecision, TestedPlans};
 
 /// Added to the timeouts, because the largest plans take seconds.
 const WORK: Duration = Duration::from_secs(20);
@@ -19,22 +17,6 @@ struct TestSpec<'a> {
 }
 
 impl Client {
-    /// Lifts the rejection of the plan with this hash.
-    pub async fn reopen_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
-        let path = format!("/v1/plans/{}:reopen", segment(&body.plan_hash));
-        self.call(Call::repeatable_post(path).json(body)?).await
-    }
-
-    /// Stores a plan that repairs the drifted and failed resources of a collection. No object changes.
-    pub async fn fix_drift(
-        &self,
-        body: &FixDrift,
-        reason: Option<&str>,
-    ) -> Result<Answer<Plan>, Error> {
-        let call = Call::repeatable_post("/v1/drift:fix").json(body)?;
-        self.call(call.query("reason", reason).waiting(WORK)).await
-    }
-
     /// One page of a resource's operations at its provider, newest first.
     pub async fn list_resource_operations(
         &self,
@@ -46,7 +28,7 @@ impl Client {
         self.call(paged(path, page_size, cursor)).await
     }
 
-    /// [`Client::test_policy`] for the `spec` of a manifest, which can also have `waves` and `operations`.
+    /// [`V1::test_policy`] for the `spec` of a manifest, which can also have `waves` and `operations`.
     pub async fn test_policy_spec(
         &self,
         spec: &Json,
@@ -55,22 +37,26 @@ impl Client {
         let call = Call::repeatable_post("/v1/policies:test").json(&TestSpec { spec, last })?;
         self.call(call.waiting(WORK)).await
     }
+}
 
-    /// [`Client::create_token`] with granted collections and providers.
-    pub async fn create_token_extended(
-        &self,
-        body: &Extended<CreateToken, TokenGrants>,
-    ) -> Result<Answer<NewToken>, Error> {
-        self.call(Call::repeatable_post("/v1/tokens").json(body)?)
+impl V1<'_> {
+    /// Lifts the rejection of the plan with this hash.
+    pub async fn reopen_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        let path = format!("/v1/plans/{}:reopen", segment(&body.plan_hash));
+        self.client
+            .call(Call::repeatable_post(path).json(body)?)
             .await
     }
 
-    /// [`Client::mint_token`] with granted collections and providers.
-    pub async fn mint_token_extended(
-        &self,
-        body: &Extended<CreateToken, TokenGrants>,
-    ) -> Result<Answer<NewToken>, Error> {
-        self.call(Call::repeatable_post("/v1/tokens:mint").json(body)?)
+    /// Stores a plan that repairs the drifted and failed resources of a collection. No object changes.
+    pub async fn fix_drift(
+        self,
+        body: &FixDrift,
+        reason: Option<&str>,
+    ) -> Result<Answer<Plan>, Error> {
+        let call = Call::repeatable_post("/v1/drift:fix").json(body)?;
+        self.client
+            .call(call.query("reason", reason).waiting(WORK))
             .await
     }
 }

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{
-    Claim, ClaimResult, Page, RenewLeases, ReportLeases, ReportResults, SignedOff, Worker,
-};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::{Claim, ClaimResult, ReportLeases};
+use punctual_wire::{Page, RenewLeases, ReportResults, SignedOff, Worker};
 
 /// How much later than its wait a claim may be answered before another server is asked.
 const CLAIM_MARGIN: Duration = Duration::from_secs(5);
@@ -15,17 +14,9 @@ fn worker_path(worker: &str, rest: &str) -> String {
 }
 
 impl Client {
-    /// Claims leases from `claim.queues`, in order; answers when there are some or after `claim.wait_ms`.
-    ///
-    /// # Errors
-    /// As [`Client::call_once`].
-    pub async fn claim(&self, claim: &Claim) -> Result<Answer<ClaimResult>, Error> {
-        self.call_once(Self::claim_call(claim).json(claim)?).await
-    }
-
     /// The request for a claim, without its body.
-    pub(crate) fn claim_call(claim: &Claim) -> Call {
-        let wait = Duration::from_millis(claim.wait_ms.unwrap_or(0));
+    pub(crate) fn claim_call(wait_ms: Option<u64>) -> Call {
+        let wait = Duration::from_millis(wait_ms.unwrap_or(0));
         Call::repeatable_post("/v1/leases:claim")
             .waiting(wait)
             .within(CLAIM_MARGIN)
@@ -43,15 +34,6 @@ impl Client {
     ) -> Result<Answer<ReportResults>, Error> {
         let call = Call::repeatable_post("/v1/leases:renew").json(body)?;
         self.call_once(call.within(limit)).await
-    }
-
-    /// Reports what became of leases, at most 1,000. A lease that is over says so in its own result.
-    ///
-    /// # Errors
-    /// As [`Client::call_once`].
-    pub async fn report(&self, body: &ReportLeases) -> Result<Answer<ReportResults>, Error> {
-        self.call_once(Call::repeatable_post("/v1/leases:report").json(body)?)
-            .await
     }
 
     /// Ends a worker's polls and gives its leases back; no attempt is spent.
@@ -78,6 +60,28 @@ impl Client {
     /// As [`Client::call`].
     pub async fn list_workers(&self, cursor: Option<&str>) -> Result<Answer<Page<Worker>>, Error> {
         self.call(Call::new(Method::Get, "/v1/workers").query("cursor", cursor))
+            .await
+    }
+}
+
+impl V1<'_> {
+    /// Claims leases from `claim.queues`, in order; answers when there are some or after `claim.wait_ms`.
+    ///
+    /// # Errors
+    /// As [`Client::call_once`].
+    pub async fn claim(self, claim: &Claim) -> Result<Answer<ClaimResult>, Error> {
+        self.client
+            .call_once(Client::claim_call(claim.wait_ms).json(claim)?)
+            .await
+    }
+
+    /// Reports what became of leases, at most 1,000. A lease that is over says so in its own result.
+    ///
+    /// # Errors
+    /// As [`Client::call_once`].
+    pub async fn report(self, body: &ReportLeases) -> Result<Answer<ReportResults>, Error> {
+        self.client
+            .call_once(Call::repeatable_post("/v1/leases:report").json(body)?)
             .await
     }
 }

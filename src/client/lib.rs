@@ -17,7 +17,7 @@
 //! # async fn example() -> Result<(), punctual_client::Error> {
 //! let client = Client::connect("http://127.0.0.1:7070", Options::default())?;
 //! let work = SubmitExecution { kind: Some("mail".into()), ..SubmitExecution::default() };
-//! let execution = client.submit_execution(&work, false).await?.value;
+//! let execution = client.v1().submit_execution(&work, false).await?.value;
 //! println!("{} is {}", execution.execution_id, execution.state.as_str());
 //! # Ok(())
 //! # }
@@ -56,6 +56,7 @@ mod calendars;
 mod call;
 mod channels;
 mod cluster;
+mod compat;
 mod drift;
 mod environment;
 mod error;
@@ -162,7 +163,21 @@ pub struct Client {
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
 }
 
+/// The requests whose bodies are objects of [`wire::v1`], with all their fields. [`Client::v1`] returns it, and all other
+/// requests are methods of [`Client`].
+#[derive(Clone, Copy)]
+pub struct V1<'a> {
+    client: &'a Client,
+}
+
 impl Client {
+    /// The requests that send or return schedules, executions, leases, operations, plans, tokens and the other objects of
+    /// [`wire::v1`]. The methods of `Client` with the same names use older types, which lack the newer fields.
+    #[must_use]
+    pub const fn v1(&self) -> V1<'_> {
+        V1 { client: self }
+    }
+
     /// A client for one URL or several, separated by commas. Nothing is sent yet.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! What lists have in common, and the audit log.
 
-use super::{Answer, Call, Client, Error, Method};
-use punctual_wire::{AuditLink, AuditRecord, AuditRecordAdded, Extended, Page};
+use super::{Answer, Call, Client, Error, Method, V1};
+use punctual_wire::v1::AuditRecord;
+use punctual_wire::{AuditLink, Page};
 
 /// Which schedules or executions a list shows.
 #[derive(Clone, Debug, Default)]
@@ -72,28 +73,19 @@ impl Client {
     ) -> Result<Answer<Page<AuditLink>>, Error> {
         self.call(paged("/v1/audit/chain", page_size, cursor)).await
     }
+}
 
+impl V1<'_> {
     /// One page of the audit log, newest first. Records are kept for 90 days.
     ///
     /// # Errors
     /// [`Error::Problem`]: 400 `invalid_parameter` for a filter that is not known, `invalid_cursor` for a cursor of
     /// another list.
     pub async fn list_audit(
-        &self,
+        self,
         filter: &AuditFilter,
     ) -> Result<Answer<Page<AuditRecord>>, Error> {
-        self.call(audit_call(filter)).await
-    }
-
-    /// [`Client::list_audit`] with the filters of bulk operations.
-    ///
-    /// # Errors
-    /// As [`Client::list_audit`].
-    pub async fn list_audit_extended(
-        &self,
-        filter: &AuditFilter,
-    ) -> Result<Answer<Page<Extended<AuditRecord, AuditRecordAdded>>>, Error> {
-        self.call(audit_call(filter)).await
+        self.client.call(audit_call(filter)).await
     }
 }
 

@@ -7,10 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, segment};
+use super::{Answer, Call, Client, Error, V1, segment};
+use punctual_wire::v1::{Plan, PolicyVersion, TestPolicy};
 use punctual_wire::{
-    CreatePlan, CreateRollback, Page, Plan, PlanChange, PlanDecision, PolicyVersion, ResourceSpec,
-    TestPolicy, TestedPlans,
+    CreatePlan, CreateRollback, Page, PlanChange, PlanDecision, ResourceSpec, TestedPlans,
 };
 
 /// Added to the time-outs: the largest plans take seconds.
@@ -34,53 +34,6 @@ impl Client {
             .await
     }
 
-    /// Computes a plan, and stores it unless it is empty or a `dry_run`. No object changes.
-    pub async fn create_plan(
-        &self,
-        body: &CreatePlan,
-        dry_run: bool,
-    ) -> Result<Answer<Plan>, Error> {
-        self.work("/v1/plans", body, dry_run).await
-    }
-
-    /// As [`Client::create_plan`], for the way back.
-    pub async fn create_rollback(
-        &self,
-        body: &CreateRollback,
-        dry_run: bool,
-    ) -> Result<Answer<Plan>, Error> {
-        self.work("/v1/plans:rollback", body, dry_run).await
-    }
-
-    async fn decide_plan(&self, verb: &str, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
-        self.work(
-            &format!("/v1/plans/{}:{verb}", segment(&body.plan_hash)),
-            body,
-            false,
-        )
-        .await
-    }
-
-    /// Adds the caller's approval to the plan with this hash.
-    pub async fn approve_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
-        self.decide_plan("approve", body).await
-    }
-
-    /// Ends the plan with this hash.
-    pub async fn reject_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
-        self.decide_plan("reject", body).await
-    }
-
-    /// Applies changes for a few seconds. Call it again while the status is `applying`.
-    pub async fn apply_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
-        self.decide_plan("apply", body).await
-    }
-
-    /// A plan by its id or hash, without its changes.
-    pub async fn get_plan(&self, plan: &str) -> Result<Answer<Plan>, Error> {
-        self.read(format!("/v1/plans/{}", segment(plan))).await
-    }
-
     /// One page of a plan's changes, in the order in which they are applied.
     pub async fn list_plan_changes(
         &self,
@@ -94,17 +47,6 @@ impl Client {
             cursor,
         ))
         .await
-    }
-
-    /// One page of plans, newest first.
-    pub async fn list_plans(
-        &self,
-        collection: Option<&str>,
-        page_size: Option<u32>,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Page<Plan>>, Error> {
-        self.call(paged("/v1/plans", page_size, cursor).query("collection", collection))
-            .await
     }
 
     /// One page of managed resources, by kind and name.
@@ -138,18 +80,84 @@ impl Client {
         ))
         .await
     }
+}
+
+impl V1<'_> {
+    /// Computes a plan, and stores it unless it is empty or a `dry_run`. No object changes.
+    pub async fn create_plan(
+        self,
+        body: &CreatePlan,
+        dry_run: bool,
+    ) -> Result<Answer<Plan>, Error> {
+        self.client.work("/v1/plans", body, dry_run).await
+    }
+
+    /// As [`V1::create_plan`], for the way back.
+    pub async fn create_rollback(
+        self,
+        body: &CreateRollback,
+        dry_run: bool,
+    ) -> Result<Answer<Plan>, Error> {
+        self.client.work("/v1/plans:rollback", body, dry_run).await
+    }
+
+    async fn decide_plan(self, verb: &str, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.client
+            .work(
+                &format!("/v1/plans/{}:{verb}", segment(&body.plan_hash)),
+                body,
+                false,
+            )
+            .await
+    }
+
+    /// Adds the caller's approval to the plan with this hash.
+    pub async fn approve_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("approve", body).await
+    }
+
+    /// Ends the plan with this hash.
+    pub async fn reject_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("reject", body).await
+    }
+
+    /// Applies changes for a few seconds. Call it again while the status is `applying`.
+    pub async fn apply_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("apply", body).await
+    }
+
+    /// A plan by its id or hash, without its changes.
+    pub async fn get_plan(self, plan: &str) -> Result<Answer<Plan>, Error> {
+        self.client
+            .read(format!("/v1/plans/{}", segment(plan)))
+            .await
+    }
+
+    /// One page of plans, newest first.
+    pub async fn list_plans(
+        self,
+        collection: Option<&str>,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Plan>>, Error> {
+        self.client
+            .call(paged("/v1/plans", page_size, cursor).query("collection", collection))
+            .await
+    }
 
     /// One page of policies, by name.
     pub async fn list_policies(
-        &self,
+        self,
         page_size: Option<u32>,
         cursor: Option<&str>,
     ) -> Result<Answer<Page<PolicyVersion>>, Error> {
-        self.call(paged("/v1/policies", page_size, cursor)).await
+        self.client
+            .call(paged("/v1/policies", page_size, cursor))
+            .await
     }
 
     /// What a policy would have said of the latest plans.
-    pub async fn test_policy(&self, body: &TestPolicy) -> Result<Answer<TestedPlans>, Error> {
-        self.work("/v1/policies:test", body, false).await
+    pub async fn test_policy(self, body: &TestPolicy) -> Result<Answer<TestedPlans>, Error> {
+        self.client.work("/v1/policies:test", body, false).await
     }
 }

@@ -4,10 +4,9 @@ use serde::Serialize;
 
 use super::lists::paged;
 use super::schedules::conditional;
-use super::{Answer, Client, Error, Method, PutCondition, segment};
-use punctual_wire::{
-    DeadLetterLimit, Explanation, Extended, Page, Pause, Queue, QueueStats, QueueStatsAdded,
-};
+use super::{Answer, Client, Error, Method, PutCondition, V1, segment};
+use punctual_wire::v1::QueueStats;
+use punctual_wire::{DeadLetterLimit, Explanation, Page, Pause, Queue};
 
 fn queue_path(queue: &str, rest: &str) -> String {
     format!("/v1/queues/{}{rest}", segment(queue))
@@ -49,25 +48,6 @@ impl Client {
         cursor: Option<&str>,
     ) -> Result<Answer<Page<Queue>>, Error> {
         self.call(paged("/v1/queues", page_size, cursor)).await
-    }
-
-    /// Open executions of a queue by state and tenant, and how long the oldest ready one has been waiting.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `queue_not_found`.
-    pub async fn queue_stats(&self, queue: &str) -> Result<Answer<QueueStats>, Error> {
-        self.read(queue_path(queue, "/stats")).await
-    }
-
-    /// [`Client::queue_stats`] with the queue's dead letter limit and removal counts.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `queue_not_found`.
-    pub async fn queue_stats_extended(
-        &self,
-        queue: &str,
-    ) -> Result<Answer<Extended<QueueStats, QueueStatsAdded>>, Error> {
-        self.read(queue_path(queue, "/stats")).await
     }
 
     /// Limits how many dead letters each tenant keeps in a queue; the server deletes the oldest. `None` removes the limit.
@@ -120,5 +100,15 @@ impl Client {
             body,
         )?)
         .await
+    }
+}
+
+impl V1<'_> {
+    /// Open executions of a queue by state and tenant, and how long the oldest ready one has been waiting.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `queue_not_found`.
+    pub async fn queue_stats(self, queue: &str) -> Result<Answer<QueueStats>, Error> {
+        self.client.read(queue_path(queue, "/stats")).await
     }
 }

@@ -3,11 +3,11 @@
 use serde::Serialize;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Items, ListFilter, Method, segment};
+use super::{Answer, Call, Client, Error, Items, ListFilter, Method, V1, segment};
+use punctual_wire::v1::{Generation, OccurrenceRecord, ResumeResult, Schedule};
 use punctual_wire::{
-    CancelMode, Explanation, Generation, NextOccurrences, OccurrenceRecord, Page, PauseSchedule,
-    PreviewResult, ResumeResult, ResumeSchedule, Schedule, ScheduleBatchResult, TriggerResult,
-    TriggerSchedule,
+    CancelMode, Explanation, NextOccurrences, Page, PauseSchedule, PreviewResult, ResumeSchedule,
+    ScheduleBatchResult, TriggerResult, TriggerSchedule,
 };
 
 /// Under which condition a PUT is done.
@@ -27,113 +27,12 @@ impl Client {
         self.tenant_path(&format!("schedules/{}{rest}", segment(schedule)))
     }
 
-    /// Creates or replaces a schedule; `body` is a [`Schedule`], a [`punctual_wire::FullSchedule`] or JSON of that form.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 412 `revision_mismatch` when
-    /// `condition` does not hold; 403 `quota_reached` when the tenant has as many schedules as it may.
-    pub async fn put_schedule<B: Serialize + ?Sized + Sync>(
-        &self,
-        schedule: &str,
-        body: &B,
-        condition: &PutCondition,
-        dry_run: bool,
-    ) -> Result<Answer<Schedule>, Error> {
-        let call = Self::with_body(Method::Put, self.schedule_path(schedule, ""), body)?;
-        self.call(conditional(call, condition).query("dry_run", dry_run.then_some(true)))
-            .await
-    }
-
-    /// Changes what `patch` names of a schedule, a JSON merge patch: `null` removes a field, what is left out stays.
-    /// A payload takes the place of the old one as a whole. `revision`: only if it still has this one.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`; 422 `invalid_request` with the place of each mistake; 412
-    /// `revision_mismatch`.
-    pub async fn patch_schedule<B: Serialize + ?Sized + Sync>(
-        &self,
-        schedule: &str,
-        patch: &B,
-        revision: Option<&str>,
-        dry_run: bool,
-    ) -> Result<Answer<Schedule>, Error> {
-        let call = Self::with_body(Method::Patch, self.schedule_path(schedule, ""), patch)?
-            .header("if-match", revision.map(quoted))
-            .query("payload", Some("replace"))
-            .query("dry_run", dry_run.then_some(true));
-        self.call(call).await
-    }
-
-    /// Creates a schedule. Without a `schedule_id` in `body` the server makes a name.
-    ///
-    /// # Errors
-    /// As [`Client::put_schedule`]; 409 `already_exists` when the name is taken.
-    pub async fn create_schedule<B: Serialize + ?Sized + Sync>(
-        &self,
-        body: &B,
-        dry_run: bool,
-    ) -> Result<Answer<Schedule>, Error> {
-        let call = Self::with_body(Method::Post, self.tenant_path("schedules"), body)?;
-        self.call(call.query("dry_run", dry_run.then_some(true)))
-            .await
-    }
-
-    /// Creates or replaces up to 1,000 schedules. Each is accepted or refused on its own, and the answers are in the
-    /// same order.
-    ///
-    /// # Errors
-    /// [`Error::Problem`] when the batch as a whole is refused; a refused item says so in its own result.
-    pub async fn put_schedules<B: Serialize + Sync>(
-        &self,
-        items: &[B],
-        dry_run: bool,
-    ) -> Result<Answer<ScheduleBatchResult>, Error> {
-        let body = Items { items };
-        let call = Self::with_body(Method::Post, self.tenant_path("schedules:batch"), &body)?;
-        self.call(call.query("dry_run", dry_run.then_some(true)))
-            .await
-    }
-
-    /// Reads a schedule with its payload and its status. Its parents and its settings for every host are in
-    /// [`Answer::added`]; to write it back, join both in a [`punctual_wire::FullSchedule`].
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`.
-    pub async fn get_schedule(&self, schedule: &str) -> Result<Answer<Schedule>, Error> {
-        self.read(self.schedule_path(schedule, "")).await
-    }
-
     /// Why a schedule fires or does not, and what its open executions wait for.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`.
     pub async fn explain_schedule(&self, schedule: &str) -> Result<Answer<Explanation>, Error> {
         self.read(self.schedule_path(schedule, ":explain")).await
-    }
-
-    /// One page of schedules in order of their names.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 400 `invalid_parameter` for a filter that is not known, `invalid_cursor` for a cursor of
-    /// another list.
-    pub async fn list_schedules(
-        &self,
-        filter: &ListFilter,
-    ) -> Result<Answer<Page<Schedule>>, Error> {
-        self.search_schedules(filter, None).await
-    }
-
-    /// [`Client::list_schedules`], limited to schedules whose name contains this text, ignoring case.
-    ///
-    /// # Errors
-    /// As [`Client::list_schedules`].
-    pub async fn search_schedules(
-        &self,
-        filter: &ListFilter,
-        contains: Option<&str>,
-    ) -> Result<Answer<Page<Schedule>>, Error> {
-        let call = filter.ask(self.tenant_path("schedules"));
-        self.call(call.query("contains", contains)).await
     }
 
     /// Deletes a schedule; its executions stay. `revision`: only if it still has this one.
@@ -166,35 +65,6 @@ impl Client {
         self.call(call).await
     }
 
-    /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its open executions go on.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
-    pub async fn pause_schedule(
-        &self,
-        schedule: &str,
-        body: &PauseSchedule,
-    ) -> Result<Answer<Schedule>, Error> {
-        let path = self.schedule_path(schedule, ":pause");
-        self.call(Self::with_body(Method::Post, path, body)?).await
-    }
-
-    /// Resumes a schedule. What the pause held back is skipped, unless `body.catch_up` says otherwise.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
-    pub async fn resume_schedule(
-        &self,
-        schedule: &str,
-        body: &ResumeSchedule,
-        dry_run: bool,
-    ) -> Result<Answer<ResumeResult>, Error> {
-        let path = self.schedule_path(schedule, ":resume");
-        let call = Self::with_body(Method::Post, path, body)?;
-        self.call(call.query("dry_run", dry_run.then_some(true)))
-            .await
-    }
-
     /// Runs a schedule's work now, beside its rule: the next occurrence stays where it is.
     ///
     /// # Errors
@@ -223,35 +93,6 @@ impl Client {
         self.call(call).await
     }
 
-    /// One page of the ledger of a schedule, newest first: what became of each nominal time.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`.
-    pub async fn occurrences(
-        &self,
-        schedule: &str,
-        page_size: Option<u32>,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Page<OccurrenceRecord>>, Error> {
-        let path = self.schedule_path(schedule, "/occurrences");
-        self.call(paged(path, page_size, cursor)).await
-    }
-
-    /// One page of the definitions of a schedule, newest first, payloads included.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`.
-    pub async fn generations(
-        &self,
-        schedule: &str,
-        page_size: Option<u32>,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Page<Generation>>, Error> {
-        let path = self.schedule_path(schedule, "/generations");
-        let call = paged(path, page_size, cursor).query("view", Some("full"));
-        self.call(call).await
-    }
-
     /// Times of a rule that is not stored; `body` is a [`punctual_wire::Preview`] or JSON of that form.
     ///
     /// # Errors
@@ -266,6 +107,182 @@ impl Client {
             body,
         )?)
         .await
+    }
+}
+
+impl V1<'_> {
+    /// Creates or replaces a schedule; `body` is a [`Schedule`] or JSON of that form.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 412 `revision_mismatch` when
+    /// `condition` does not hold; 403 `quota_reached` when the tenant has as many schedules as it may.
+    pub async fn put_schedule<B: Serialize + ?Sized + Sync>(
+        self,
+        schedule: &str,
+        body: &B,
+        condition: &PutCondition,
+        dry_run: bool,
+    ) -> Result<Answer<Schedule>, Error> {
+        let call = Client::with_body(Method::Put, self.client.schedule_path(schedule, ""), body)?;
+        self.client
+            .call(conditional(call, condition).query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
+    /// Changes what `patch` names of a schedule, a JSON merge patch: `null` removes a field, what is left out stays.
+    /// A payload takes the place of the old one as a whole. `revision`: only if it still has this one.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`; 422 `invalid_request` with the place of each mistake; 412
+    /// `revision_mismatch`.
+    pub async fn patch_schedule<B: Serialize + ?Sized + Sync>(
+        self,
+        schedule: &str,
+        patch: &B,
+        revision: Option<&str>,
+        dry_run: bool,
+    ) -> Result<Answer<Schedule>, Error> {
+        let call = Client::with_body(
+            Method::Patch,
+            self.client.schedule_path(schedule, ""),
+            patch,
+        )?
+        .header("if-match", revision.map(quoted))
+        .query("payload", Some("replace"))
+        .query("dry_run", dry_run.then_some(true));
+        self.client.call(call).await
+    }
+
+    /// Creates a schedule. Without a `schedule_id` in `body` the server makes a name.
+    ///
+    /// # Errors
+    /// As [`V1::put_schedule`]; 409 `already_exists` when the name is taken.
+    pub async fn create_schedule<B: Serialize + ?Sized + Sync>(
+        self,
+        body: &B,
+        dry_run: bool,
+    ) -> Result<Answer<Schedule>, Error> {
+        let call = Client::with_body(Method::Post, self.client.tenant_path("schedules"), body)?;
+        self.client
+            .call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
+    /// Creates or replaces up to 1,000 schedules. Each is accepted or refused on its own, and the answers are in the
+    /// same order.
+    ///
+    /// # Errors
+    /// [`Error::Problem`] when the batch as a whole is refused; a refused item says so in its own result.
+    pub async fn put_schedules<B: Serialize + Sync>(
+        self,
+        items: &[B],
+        dry_run: bool,
+    ) -> Result<Answer<ScheduleBatchResult>, Error> {
+        let body = Items { items };
+        let call = Client::with_body(
+            Method::Post,
+            self.client.tenant_path("schedules:batch"),
+            &body,
+        )?;
+        self.client
+            .call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
+    /// Reads a schedule with its payload and its status. It can be edited and passed to [`V1::put_schedule`].
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn get_schedule(self, schedule: &str) -> Result<Answer<Schedule>, Error> {
+        self.client
+            .read(self.client.schedule_path(schedule, ""))
+            .await
+    }
+
+    /// One page of schedules in order of their names.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 400 `invalid_parameter` for a filter that is not known, `invalid_cursor` for a cursor of
+    /// another list.
+    pub async fn list_schedules(
+        self,
+        filter: &ListFilter,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        self.search_schedules(filter, None).await
+    }
+
+    /// [`V1::list_schedules`], limited to schedules whose name contains this text, ignoring case.
+    ///
+    /// # Errors
+    /// As [`V1::list_schedules`].
+    pub async fn search_schedules(
+        self,
+        filter: &ListFilter,
+        contains: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        let call = filter.ask(self.client.tenant_path("schedules"));
+        self.client.call(call.query("contains", contains)).await
+    }
+
+    /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its open executions go on.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
+    pub async fn pause_schedule(
+        self,
+        schedule: &str,
+        body: &PauseSchedule,
+    ) -> Result<Answer<Schedule>, Error> {
+        let path = self.client.schedule_path(schedule, ":pause");
+        self.client
+            .call(Client::with_body(Method::Post, path, body)?)
+            .await
+    }
+
+    /// Resumes a schedule. What the pause held back is skipped, unless `body.catch_up` says otherwise.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
+    pub async fn resume_schedule(
+        self,
+        schedule: &str,
+        body: &ResumeSchedule,
+        dry_run: bool,
+    ) -> Result<Answer<ResumeResult>, Error> {
+        let path = self.client.schedule_path(schedule, ":resume");
+        let call = Client::with_body(Method::Post, path, body)?;
+        self.client
+            .call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
+    /// One page of the ledger of a schedule, newest first: what became of each nominal time.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn occurrences(
+        self,
+        schedule: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<OccurrenceRecord>>, Error> {
+        let path = self.client.schedule_path(schedule, "/occurrences");
+        self.client.call(paged(path, page_size, cursor)).await
+    }
+
+    /// One page of the definitions of a schedule, newest first, payloads included.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn generations(
+        self,
+        schedule: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Generation>>, Error> {
+        let path = self.client.schedule_path(schedule, "/generations");
+        let call = paged(path, page_size, cursor).query("view", Some("full"));
+        self.client.call(call).await
     }
 }
 

@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    Answer, ApiToken, Body, Call, Client, Error, Request, Response, Transport, TransportError,
+    Answer, ApiToken, Body, Call, Client, Error, Request, Response, Transport, TransportError, V1,
 };
-use punctual_wire::{ExchangeJwt, NewToken, Problem, RedeemCode, SsoProvider, text};
+use punctual_wire::v1::NewToken;
+use punctual_wire::{ExchangeJwt, Problem, RedeemCode, SsoProvider, text};
 
 /// The pause after a renewal that failed while the old token is still valid.
 const RETRY: Duration = Duration::from_secs(10);
@@ -29,23 +30,6 @@ impl Client {
         self.read("/v1/sso".to_owned()).await
     }
 
-    /// Redeems a person's authorization code for a token.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 401 if the code is not valid, 403 if the person has no access.
-    pub async fn redeem_code(&self, body: &RedeemCode) -> Result<Answer<NewToken>, Error> {
-        self.call(Call::repeatable_post("/v1/sso:redeem").json(body)?)
-            .await
-    }
-
-    /// Exchanges a JWT from a trusted issuer for a token.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 401 if the JWT is not valid, 403 if no rule accepts it.
-    pub async fn exchange_jwt(&self, jwt: &str) -> Result<Answer<NewToken>, Error> {
-        self.call(exchange(jwt)?).await
-    }
-
     /// A client that gets its token by exchanging the JWT in `file`. When half of the token's lifetime has passed, the client
     /// reads the file again and renews the token in the background.
     #[must_use]
@@ -60,6 +44,26 @@ impl Client {
             transport: Arc::new(Renewing(Arc::new(source))),
             ..self
         }
+    }
+}
+
+impl V1<'_> {
+    /// Redeems a person's authorization code for a token.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 401 if the code is not valid, 403 if the person has no access.
+    pub async fn redeem_code(self, body: &RedeemCode) -> Result<Answer<NewToken>, Error> {
+        self.client
+            .call(Call::repeatable_post("/v1/sso:redeem").json(body)?)
+            .await
+    }
+
+    /// Exchanges a JWT from a trusted issuer for a token.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 401 if the JWT is not valid, 403 if no rule accepts it.
+    pub async fn exchange_jwt(self, jwt: &str) -> Result<Answer<NewToken>, Error> {
+        self.client.call(exchange(jwt)?).await
     }
 }
 

@@ -3,8 +3,9 @@
 use serde::Serialize;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{IndexedLabels, Operation, Page, Pause, Span, Tenant};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::Operation;
+use punctual_wire::{IndexedLabels, Page, Pause, Span, Tenant};
 
 fn tenant_path(tenant: &str, rest: &str) -> String {
     format!("/v1/tenants/{}{rest}", segment(tenant))
@@ -22,24 +23,6 @@ impl Client {
     ) -> Result<Answer<Tenant>, Error> {
         self.call(Self::with_body(Method::Put, tenant_path(tenant, ""), body)?)
             .await
-    }
-
-    /// Closes a tenant, and begins the operation that removes all it has after `hold` (`None`: a day).
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `tenant_not_found`, 409 `protected` for `default`.
-    pub async fn delete_tenant(
-        &self,
-        tenant: &str,
-        hold: Option<Span>,
-        reason: Option<&str>,
-        dry_run: bool,
-    ) -> Result<Answer<Operation>, Error> {
-        let call = Call::new(Method::Delete, tenant_path(tenant, ""))
-            .query("hold", hold)
-            .query("reason", reason)
-            .query("dry_run", dry_run.then_some(true));
-        self.call(call).await
     }
 
     /// Reads a tenant.
@@ -101,5 +84,25 @@ impl Client {
         let action = if is_paused { ":pause" } else { ":resume" };
         let path = tenant_path(tenant, action);
         self.call(Self::with_body(Method::Post, path, body)?).await
+    }
+}
+
+impl V1<'_> {
+    /// Closes a tenant, and begins the operation that removes all it has after `hold` (`None`: a day).
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `tenant_not_found`, 409 `protected` for `default`.
+    pub async fn delete_tenant(
+        self,
+        tenant: &str,
+        hold: Option<Span>,
+        reason: Option<&str>,
+        dry_run: bool,
+    ) -> Result<Answer<Operation>, Error> {
+        let call = Call::new(Method::Delete, tenant_path(tenant, ""))
+            .query("hold", hold)
+            .query("reason", reason)
+            .query("dry_run", dry_run.then_some(true));
+        self.client.call(call).await
     }
 }

@@ -469,3 +469,36 @@ async fn a_claim_keeps_the_parents_and_the_batch_of_each_lease() {
     assert_eq!(added.leases[1].batch_id.as_deref(), Some("b1"));
     assert_eq!(added.leases[1].parents[0].result.text(), "1.10");
 }
+
+#[tokio::test]
+async fn a_released_schedule_with_a_revision_keeps_fields_that_this_client_does_not_know() {
+    let stored = r#"{"rule":{},"revision":"7","description":"old","each":"host","newer":1.10}"#;
+    let (client, script) = client("a:1", [answer(200, stored), answer(200, stored)]);
+    let mut body = wire::FullSchedule::default();
+    body.base.revision = Some("7".into());
+    body.base.payload = Some(wire::Json::from_stored(b"2.50"));
+    client
+        .put_schedule("s", &body, &PutCondition::None, false)
+        .await
+        .unwrap();
+    let sent = String::from_utf8(script.seen.lock()[1].1.body.clone().unwrap()).unwrap();
+    assert!(
+        sent.contains(r#""newer":1.10"#) && sent.contains(r#""payload":2.50"#),
+        "{sent}"
+    );
+    assert!(!sent.contains("each") && !sent.contains("old"), "{sent}");
+}
+
+#[tokio::test]
+async fn a_released_schedule_is_not_written_if_the_fields_to_keep_cannot_be_read() {
+    let (client, script) = client("a:1", [problem(403, "forbidden", None)]);
+    let (body, condition) = (
+        wire::Schedule::default(),
+        PutCondition::Revision("7".into()),
+    );
+    let error = client
+        .put_schedule("s", &body, &condition, false)
+        .await
+        .unwrap_err();
+    assert_eq!((error.status(), urls(&script).len()), (Some(403), 1));
+}

@@ -6,8 +6,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{CreateToken, NewToken, Page, RotateToken, Token};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::{CreateToken, NewToken, Token};
+use punctual_wire::{Page, RotateToken};
 
 /// An API token, sent with every call.
 #[derive(Clone, PartialEq, Eq)]
@@ -45,22 +46,33 @@ fn path_of(token: &str, action: &str) -> String {
 }
 
 impl Client {
+    /// Ends a token and those that it minted, at once.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `token_not_found`.
+    pub async fn revoke_token(&self, token: &str) -> Result<Answer<serde_json::Value>, Error> {
+        self.call(Call::new(Method::Delete, path_of(token, "")))
+            .await
+    }
+}
+
+impl V1<'_> {
     /// Creates a token. The answer holds its secret, which nobody can read again.
     ///
     /// # Errors
     /// [`Error::Problem`]: 409 `already_exists`, also when the answer to a first try was lost: revoke it then.
-    pub async fn create_token(&self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
+    pub async fn create_token(self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
         let call = Call::repeatable_post("/v1/tokens").json(body)?;
-        self.call(call).await
+        self.client.call(call).await
     }
 
     /// Makes a token of this client's own, which may no more and ends with it.
     ///
     /// # Errors
     /// [`Error::Problem`]: 403 `forbidden` when it asks for more than the client's token has.
-    pub async fn mint_token(&self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
+    pub async fn mint_token(self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
         let call = Call::repeatable_post("/v1/tokens:mint").json(body)?;
-        self.call(call).await
+        self.client.call(call).await
     }
 
     /// Gives a token another secret.
@@ -68,20 +80,20 @@ impl Client {
     /// # Errors
     /// [`Error::Problem`]: 404 `token_not_found`.
     pub async fn rotate_token(
-        &self,
+        self,
         token: &str,
         body: &RotateToken,
     ) -> Result<Answer<NewToken>, Error> {
         let call = Call::repeatable_post(path_of(token, ":rotate")).json(body)?;
-        self.call(call).await
+        self.client.call(call).await
     }
 
     /// The token that this client sends.
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub async fn own_token(&self) -> Result<Answer<Token>, Error> {
-        self.read("/v1/tokens:self".to_owned()).await
+    pub async fn own_token(self) -> Result<Answer<Token>, Error> {
+        self.client.read("/v1/tokens:self".to_owned()).await
     }
 
     /// One page of tokens in order of their names.
@@ -89,19 +101,12 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub async fn list_tokens(
-        &self,
+        self,
         page_size: Option<u32>,
         cursor: Option<&str>,
     ) -> Result<Answer<Page<Token>>, Error> {
-        self.call(paged("/v1/tokens", page_size, cursor)).await
-    }
-
-    /// Ends a token and those that it minted, at once.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `token_not_found`.
-    pub async fn revoke_token(&self, token: &str) -> Result<Answer<serde_json::Value>, Error> {
-        self.call(Call::new(Method::Delete, path_of(token, "")))
+        self.client
+            .call(paged("/v1/tokens", page_size, cursor))
             .await
     }
 }

@@ -18,9 +18,8 @@ use crate::show::is_local;
 use crate::visitor::{Refused, Target, Visitor, read};
 use punctual_api::reply::Reply;
 use punctual_validate::query::parse_query;
-use punctual_wire::{
-    FieldError, FullSchedule, Json, NextOccurrence, Operation, Page, Problem, Warning,
-};
+use punctual_wire::v1::{Operation, Schedule};
+use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
 
 /// Names that a form has beside its fields.
 const REVISION: &str = "if-match";
@@ -104,12 +103,12 @@ impl Tried {
                 ..Self::default()
             });
         }
-        let FullSchedule { base, added, .. } = read(reply)?;
-        let status = base.status.unwrap_or_default();
+        let schedule: Schedule = read(reply)?;
+        let status = schedule.status.unwrap_or_default();
         Ok(Self {
-            after: added
+            after: schedule
                 .after_schedules
-                .map(|parents| crate::words::after(&parents, added.run_if)),
+                .map(|parents| crate::words::after(&parents, schedule.run_if)),
             upcoming: status.upcoming,
             warnings: status.warnings,
             operation: None,

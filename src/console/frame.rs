@@ -6,7 +6,8 @@ use std::sync::Arc;
 use askama::filters::HtmlSafe;
 use parking_lot::Mutex;
 use punctual_base::time::Timestamp;
-use punctual_wire::{ExecutionState, Instant, Json, Token};
+use punctual_wire::v1::Token;
+use punctual_wire::{ExecutionState, Instant, Json};
 
 use crate::actions::{self, Action};
 use crate::navigation::{Tenants, list_address};

@@ -5,7 +5,8 @@ use std::fmt;
 use askama::filters::HtmlSafe;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
-use punctual_wire::{Batch, Execution, ExecutionState};
+use punctual_wire::v1::Execution;
+use punctual_wire::{Batch, ExecutionState};
 
 use crate::show::{Mark, encoded, measured};
 

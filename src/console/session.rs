@@ -10,7 +10,7 @@ use bytes::Bytes;
 use punctual_api::access::{Credential, PREFIX};
 use punctual_api::reply::Reply;
 use punctual_oidc::People;
-use punctual_wire::{NewToken, Token};
+use punctual_wire::v1::{NewToken, Token};
 
 use crate::form::Fields;
 use crate::frame::Frame;

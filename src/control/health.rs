@@ -20,7 +20,8 @@ use punctual_state::desired::freeze::spec_hash;
 use punctual_state::desired::{drift, steps};
 use punctual_state::reader::Reader;
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, FullHealth, SyncState, limits, system};
+use punctual_wire::v1::ResourceHealth;
+use punctual_wire::{self as wire, SyncState, limits, system, v1};
 
 /// Who looks at which state, and when.
 pub(crate) struct Onlooker<'a> {
@@ -162,30 +163,31 @@ impl Onlooker<'_> {
     }
 
     /// Joins the state of a resource's definition with the evidence of its runs.
-    pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<FullHealth, Error> {
+    pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<ResourceHealth, Error> {
         let row = self.reader.registry().reconciliation(&spec.name)?;
-        let mut base = match &row {
+        let mut health = match &row {
             Some(row) => self.sync_at_provider(spec, row)?,
             None => of_own(spec),
         };
-        if spec.name.kind == ResourceKind::Provider && base.sync == SyncState::Deleting {
-            base.action = self.in_use(&spec.name.name)?;
+        if spec.name.kind == ResourceKind::Provider && health.sync == SyncState::Deleting {
+            health.action = self.in_use(&spec.name.name)?;
         }
-        let is_soaking = base.sync == SyncState::Pending && row.iter().any(runs::is_soaking);
+        let is_soaking = health.sync == SyncState::Pending && row.iter().any(runs::is_soaking);
         let finding = match row.as_ref().filter(|_| spec.desired.foreign.is_some()) {
-            _ if base.sync != SyncState::InSync && !is_soaking => None,
+            _ if health.sync != SyncState::InSync && !is_soaking => None,
             Some(row) => runs::at_provider(row, self.rights.sees_payloads()),
             None => runs::in_this_scheduler(self.reader, spec, self.now)?,
         };
-        let mut added = wire::ResourceHealthAdded::default();
-        let state = finding.as_ref().map_or(base.sync.as_str(), |it| it.health);
-        state.clone_into(&mut added.health);
+        let state = finding
+            .as_ref()
+            .map_or(health.sync.as_str(), |it| it.health);
+        state.clone_into(&mut health.health);
         if let Some(runs::Finding { problem, fix, .. }) = finding {
-            let others = base.action.iter().map(|other| format!("; {other}"));
-            base.action = Some(format!("{problem}: {fix}") + &others.collect::<String>());
-            added.run_problem = Some(problem);
+            let others = health.action.iter().map(|other| format!("; {other}"));
+            health.action = Some(format!("{problem}: {fix}") + &others.collect::<String>());
+            health.run_problem = Some(problem);
         }
-        Ok(FullHealth::new(base, added))
+        Ok(health)
     }
 
     /// Why a pruned provider cannot be deleted.
@@ -203,7 +205,7 @@ impl Onlooker<'_> {
         &self,
         spec: &ResourceSpec,
         row: &Reconciliation,
-    ) -> Result<wire::ResourceHealth, Error> {
+    ) -> Result<v1::ResourceHealth, Error> {
         let (registry, mut health) = (self.reader.registry(), of_own(spec));
         let provider = registry
             .provider(row.watched().unwrap_or_default().0)?
@@ -252,10 +254,8 @@ impl Onlooker<'_> {
                 });
             }
         }
-        Ok(wire::ResourceHealth {
-            operation: Some(operation),
-            ..health
-        })
+        health.operation = Some(operation);
+        Ok(health)
     }
 
     /// Visits the resources behind `after`, with a page of them in memory.
@@ -263,7 +263,7 @@ impl Onlooker<'_> {
         &self,
         collection: Option<&str>,
         mut after: Option<ResourceName>,
-        mut visit: impl FnMut(&ResourceSpec, FullHealth) -> Result<ControlFlow<()>, Error>,
+        mut visit: impl FnMut(&ResourceSpec, ResourceHealth) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         loop {
             let mut page = self.reader.registry().resources(
@@ -288,9 +288,9 @@ impl Onlooker<'_> {
 }
 
 /// As one of this scheduler's own objects.
-fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
+fn of_own(spec: &ResourceSpec) -> v1::ResourceHealth {
     let forced = spec.drift.as_ref();
-    wire::ResourceHealth {
+    wire::Fields::<v1::ResourceHealth> {
         resource: spec.name.to_string(),
         collection: spec.collection.clone(),
         provider: spec.desired.provider.clone(),
@@ -305,8 +305,9 @@ fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
         fresh: true,
         drift: forced.map(|edit| wire::Drift { since: edit.at.into(), ..wire::Drift::default() }),
         action: forced.map(|edit| format!("{} forced an edit that bypassed the manifest: apply the collection {} to undo the edit, or update the manifest to keep it", edit.by, spec.collection)),
-        ..wire::ResourceHealth::default()
+        ..v1::ResourceHealth::default().into()
     }
+    .into()
 }
 
 fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: bool) -> SyncState {

@@ -9,7 +9,8 @@ use crate::summary::{control_summary, health_states};
 use punctual_api::Api;
 use punctual_leader::metric::{Figure, Value};
 use punctual_validate::problem::Error;
-use punctual_wire::{BrakeState, FullSummary};
+use punctual_wire::BrakeState;
+use punctual_wire::v1::ControlSummary;
 
 /// A count is kept for so many times the time that it took.
 const KEPT: u64 = 20;
@@ -62,9 +63,9 @@ punctual_leader::metrics! {
     }
 }
 
-fn collection_figures(summary: &FullSummary, all: &mut Vec<Figure>) {
+fn collection_figures(summary: &ControlSummary, all: &mut Vec<Figure>) {
     use ControlMetric as M;
-    for (name, it) in &summary.added.collections {
+    for (name, it) in &summary.collections {
         let name = name.as_str();
         for state in health_states() {
             let count = it.resources.get(state).copied().unwrap_or_default();
@@ -77,7 +78,7 @@ fn collection_figures(summary: &FullSummary, all: &mut Vec<Figure>) {
 }
 
 /// Blocks, as `control_summary` does.
-pub fn recent_summary(api: &Api) -> Result<Arc<FullSummary>, Error> {
+pub fn recent_summary(api: &Api) -> Result<Arc<ControlSummary>, Error> {
     let (mut counted, clock) = (api.metrics.counted.lock(), api.runtime.clock());
     let began = clock.monotonic().0;
     if counted.1 <= began {
@@ -93,8 +94,8 @@ pub fn recent_summary(api: &Api) -> Result<Arc<FullSummary>, Error> {
 pub fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
     use ControlMetric as M;
     let (summary, now) = (recent_summary(api)?, api.leader.now().shown());
-    let it = &summary.base;
-    collection_figures(&summary, all);
+    let it = &*summary;
+    collection_figures(it, all);
     for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
         all.extend(
             counts

@@ -67,8 +67,7 @@ pub(super) fn observe(
             let mut shown = spec_out(&row.spec, queue_name_of(reader, row.queue), false);
             // A write without an anchor keeps the one that is there.
             let wanted: Value = serde_json::from_str(wanted).unwrap_or_default();
-            shown.base.rule.anchor = shown
-                .base
+            shown.rule.anchor = shown
                 .rule
                 .anchor
                 .filter(|_| !wanted["rule"]["anchor"].is_null());
@@ -95,14 +94,13 @@ pub(super) fn observe(
 
 /// Leaves nothing to the schedule's queue: a canonical form cannot tell a default from a field that was left out, and what is
 /// written must be what was approved.
-fn whole(spec: &str) -> Result<Box<punctual_wire::FullSchedule>, Error> {
-    let body::ScheduleBody(mut full) = body::read(spec.as_bytes())?;
-    let body = &mut full.base;
+fn whole(spec: &str) -> Result<Box<punctual_wire::v1::Schedule>, Error> {
+    let mut body: punctual_wire::v1::Schedule = body::read(spec.as_bytes())?;
     body.priority
         .get_or_insert(punctual_validate::defaults::PRIORITY);
     body.retry.get_or_insert_default();
     body.timeouts.get_or_insert_default();
-    Ok(Box::new(full))
+    Ok(Box::new(body))
 }
 
 pub(crate) fn active_zones(api: &Api) -> ZoneData {
@@ -166,8 +164,12 @@ pub(super) fn plan_item(
             item.writes.push(channels::write(&change.name, spec)?)
         }
         (ResourceKind::Policy, Some(spec)) => {
-            let version =
-                policy::version(&At::Root, name, policy::read(spec)?, &active_zones(api))?;
+            let version = policy::version(
+                &At::Root,
+                name,
+                body::read(spec.as_bytes())?,
+                &active_zones(api),
+            )?;
             item.policy = Some(PolicyVersion {
                 spec: spec.to_owned(),
                 ..version

@@ -27,7 +27,7 @@ use punctual_state::reader::Reader;
 use punctual_state::rehearsal::Rehearsal;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 const HOLD: Millis = Millis::days(1);
 /// Parts that travel together.
@@ -416,7 +416,7 @@ pub(crate) async fn create_plan(
     api: &Arc<Api>,
     call: &Call,
     source: Source,
-) -> Result<wire::Plan, Error> {
+) -> Result<v1::Plan, Error> {
     let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
     // One at a time: each holds its changes and a copy of the state in memory.
     let _turn = api.locks.hold("planning".to_owned()).await;
@@ -454,11 +454,9 @@ pub(crate) async fn create_plan(
             }
             shown::plan_row(api.state(call).registry(), &hash)?
         };
-        return Ok(wire::Plan {
-            changes,
-            kept,
-            ..shown::plan(&plan, now)
-        });
+        let mut created = shown::plan(&plan, now);
+        (created.changes, created.kept) = (changes, kept);
+        return Ok(created);
     }
     Err(ControlRefusal::PolicyMoved.into())
 }

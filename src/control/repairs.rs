@@ -26,7 +26,7 @@ use punctual_state::desired::plan::Request;
 use punctual_state::desired::steps::{self, AUTOMATIC};
 use punctual_state::desired::{gate, verdict};
 use punctual_validate::problem::Error;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Repairs by one author in one collection count as one change for this long.
 const TOGETHER: Millis = Millis::hours(1);
@@ -179,7 +179,7 @@ pub(super) fn advice(row: &Reconciliation) -> String {
 pub(crate) fn preview(
     mut row: Reconciliation,
     evaluation: Evaluation,
-    health: &mut wire::ResourceHealth,
+    health: &mut v1::ResourceHealth,
 ) {
     row.operation.evaluation = evaluation;
     let (evaluation, missing) = (

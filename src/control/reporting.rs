@@ -25,13 +25,13 @@ use punctual_state::reader::Reader;
 use punctual_validate::convert::execution_name;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, Json, limits, system};
+use punctual_wire::{self as wire, Json, limits, system, v1};
 
 pub(super) fn cut(text: Option<String>) -> Option<String> {
     text.map(|text| text.chars().take(limits::PROVIDER_TEXT.longest()).collect())
 }
 
-pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: wire::ProviderJob) -> ObservedJob {
+pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: v1::ProviderJob) -> ObservedJob {
     // One odd job must not blind a whole scan.
     let spec = foreign::canonical(&job.spec.parse().unwrap_or_default())
         .filter(|spec| spec.len() <= limits::JOB_BYTES.longest());
@@ -53,7 +53,7 @@ pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: wire::ProviderJob)
     }
 }
 
-fn observation(issues: &mut Issues, body: wire::StepReport) -> StepObservation {
+fn observation(issues: &mut Issues, body: v1::StepReport) -> StepObservation {
     if [
         body.job.is_some(),
         body.absent == Some(true),
@@ -157,7 +157,7 @@ fn payload(reader: &Reader<'_>, by: &ProviderLease) -> Result<wire::StepPayload,
 }
 
 pub(crate) async fn report_step(api: &Arc<Api>, call: &Call) -> Result<wire::StepAnswer, Error> {
-    let (body, mut histories) = runs::read_report::<wire::StepReport>(call)?;
+    let body: v1::StepReport = call.body()?;
     let mut issues = Issues::default();
     let mut seen = observation(&mut issues, body.clone());
     let by = reporter(issues, call, &body.worker_id, &body.lease)?;
@@ -167,7 +167,7 @@ pub(crate) async fn report_step(api: &Arc<Api>, call: &Call) -> Result<wire::Ste
         by.provider.clone(),
     );
     let mut aid = aid(api, call, &resource, seen.job.as_ref())?;
-    let job_runs = histories.pop_first().map(|(_, runs)| runs);
+    let job_runs = body.job.and_then(|job| job.runs);
     if let Some(wait) = judge_runs(api, call, &resource, seen.job.as_mut(), job_runs)? {
         aid.wait = wait;
     }

@@ -5,15 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-
 use super::native;
 use super::reporting::cut;
-use punctual_api::call::Call;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
-use punctual_manifest::{Checker, note_below};
+use punctual_manifest::Checker;
 use punctual_model::control::{ResourceKind, ResourceSpec};
 use punctual_model::execution::ExecutionState;
 use punctual_model::provider::{
@@ -21,8 +17,6 @@ use punctual_model::provider::{
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
 use punctual_state::reader::Reader;
-use punctual_validate::body;
-use punctual_validate::issues::Issues;
 use punctual_validate::problem::Error;
 use punctual_wire::JobRuns;
 use punctual_wire::health_state::{FAILING, NOT_RUNNING, PAUSED};
@@ -36,36 +30,6 @@ const LOOKBACK: Millis = Millis::hours(1);
 
 /// The run histories in a report, by job name.
 pub(super) type Histories = BTreeMap<String, JobRuns>;
-
-/// Reads a step or scan report. `runs` is taken out of each job first, because the released type of a job cannot hold it.
-pub(super) fn read_report<T: DeserializeOwned>(call: &Call) -> Result<(T, Histories), Error> {
-    let mut report: Value = serde_json::from_slice(&call.request.body).unwrap_or_default();
-    let (mut histories, mut issues, mut is_edited) = (Histories::new(), Issues::default(), false);
-    let mut take = |pointer: String, job: &mut Value| {
-        let Some(runs) = job.as_object_mut().and_then(|job| job.remove("runs")) else {
-            return;
-        };
-        is_edited = true;
-        let name = job.get("name").and_then(Value::as_str).unwrap_or_default();
-        match body::read::<Option<JobRuns>>(runs.to_string().as_bytes()) {
-            Ok(runs) => histories.extend(runs.map(|runs| (name.to_owned(), runs))),
-            Err(error) => note_below(&mut issues, &pointer, error),
-        }
-    };
-    if let Some(job) = report.get_mut("job") {
-        take("/job/runs".to_owned(), job);
-    }
-    let jobs = report.get_mut("jobs").and_then(Value::as_array_mut);
-    for (index, job) in jobs.into_iter().flatten().enumerate() {
-        take(format!("/jobs/{index}/runs"), job);
-    }
-    issues.finish()?;
-    let report = match is_edited {
-        true => body::read(report.to_string().as_bytes())?,
-        false => call.body()?,
-    };
-    Ok((report, histories))
-}
 
 /// One job at a provider, with its run history.
 pub(super) struct History<'a> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::native;
 use super::repairs::{After, plan_held_repairs};
 use super::reporting::{cut, observed, reporter};
-use super::runs::{self, Histories, History};
+use super::runs::{Histories, History};
 use punctual_api::Api;
 use punctual_api::actions::Purpose;
 use punctual_api::call::Call;
@@ -21,7 +21,7 @@ use punctual_state::desired::drift;
 use punctual_state::reader::Reader;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits, system};
+use punctual_wire::{self as wire, limits, system, v1};
 
 /// So many of the largest jobs fit into a command.
 const JOBS_AT_ONCE: usize = 12;
@@ -68,15 +68,17 @@ pub(crate) async fn report_scan(api: &Arc<Api>, call: &Call) -> Result<wire::Sca
 }
 
 fn read_scan(api: &Api, call: &Call) -> Result<RecordScan, Error> {
-    let (body, histories) = runs::read_report::<wire::ScanReport>(call)?;
+    let body: v1::ScanReport = call.body()?;
     let (mut issues, at) = (Issues::default(), At::Root.key("jobs"));
     if body.jobs.is_some() == body.error.is_some() {
         issues.add(&at, "invalid", "give either jobs or error");
     }
     let (listed, mut jobs) = (body.jobs.unwrap_or_default(), BTreeMap::new());
-    for (index, job) in listed.into_iter().enumerate() {
+    let mut histories = Histories::new();
+    for (index, mut job) in listed.into_iter().enumerate() {
         // No manifest could name the others.
         if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {
+            histories.extend(job.runs.take().map(|runs| (job.name.clone(), runs)));
             jobs.insert(
                 job.name.clone(),
                 observed(&mut issues, &at.index(index), job),

@@ -15,7 +15,7 @@ use punctual_state::desired::plan::Objection;
 use punctual_state::desired::{document, gate};
 use punctual_validate::problem::plans::{code, moved};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, Json, limits};
+use punctual_wire::{self as wire, Json, limits, v1};
 
 /// What the basic view of a schedule leaves out.
 const PAYLOADS: [&str; 4] = [
@@ -185,7 +185,7 @@ pub(super) fn refusal(plan: &ChangePlan, now: Timestamp) -> Error {
 }
 
 /// Without its changes.
-pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> wire::Plan {
+pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     let (frozen, each) = (&plan.frozen, limits::CHILD_PLAN_CHANGES.max);
     let children = (0..)
         .zip(&frozen.children)
@@ -198,7 +198,7 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> wire::Plan {
                 applied_count: share(plan.applied),
             }
         });
-    wire::Plan {
+    wire::Fields::<v1::Plan> {
         plan_id: plan_id(&frozen.hash).to_owned(),
         plan_hash: frozen.hash.clone(),
         collection: frozen.collection.clone(),
@@ -220,8 +220,11 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> wire::Plan {
         findings: plan.evaluation.findings.iter().map(finding).collect(),
         approvals: plan.approvals.iter().map(attribution).collect(),
         rejected: plan.rejected.as_ref().map(attribution),
-        ..wire::Plan::default()
+        changes: Vec::new(),
+        kept: Vec::new(),
+        outcome: None,
     }
+    .into()
 }
 
 /// The first of `changes` that fit on a page.

@@ -17,10 +17,8 @@ use punctual_model::control::{
 use punctual_model::provider::{DriftClass, StepPurpose};
 use punctual_state::desired::gate;
 use punctual_validate::problem::Error;
-use punctual_wire::{
-    self as wire, Extended, FullHealth, FullSummary, PlanHealth, Severity, SyncState, health_state,
-    limits,
-};
+use punctual_wire::v1::{ControlSummary, ResourceHealth};
+use punctual_wire::{Severity, SyncState, health_state, limits, v1};
 
 /// A partly applied plan counts as unfinished after this long without progress. `apply` makes several steps a second.
 const STALLED: Millis = Millis::secs(10);
@@ -31,7 +29,7 @@ pub(crate) fn health_states() -> impl Iterator<Item = &'static str> {
     sync.chain(health_state::ALL)
 }
 
-fn count_denial(summary: &mut wire::ControlSummary, evaluation: &Evaluation) {
+fn count_denial(summary: &mut v1::ControlSummary, evaluation: &Evaluation) {
     if let Some(finding) = evaluation
         .findings
         .first()
@@ -48,22 +46,21 @@ impl Onlooker<'_> {
 
     fn count_resource(
         &self,
-        all: &mut FullSummary,
+        summary: &mut ControlSummary,
         spec: &ResourceSpec,
-        health: &FullHealth,
+        health: &ResourceHealth,
     ) -> Result<(), Error> {
-        let summary = &mut all.base;
-        let own = all.added.collections.entry(spec.collection.clone());
+        let own = summary.collections.entry(spec.collection.clone());
         let own = own.or_default();
         for counts in [&mut summary.resources, &mut own.resources] {
             *counts.entry(health.state().to_owned()).or_default() += 1;
         }
-        let drift = health.base.drift.as_ref();
+        let drift = health.drift.as_ref();
         if let Some(drift) = drift.filter(|drift| drift.class != DriftClass::Ignore) {
             self.age(&mut summary.drift_age_ms, drift.since.0.logged());
             self.age(&mut own.drift_age_ms, drift.since.0.logged());
         }
-        if health.base.sync != SyncState::InSync
+        if health.sync != SyncState::InSync
             && let Some(row) = self.reader.registry().reconciliation(&spec.name)?
             && row.step().is_some()
             && row.operation.due_at <= self.now
@@ -94,21 +91,21 @@ impl Onlooker<'_> {
         Ok(self.now.since(progress_at) >= STALLED)
     }
 
-    fn count_plan(&self, all: &mut FullSummary, plan: &ChangePlan) -> Result<(), Error> {
+    fn count_plan(&self, all: &mut ControlSummary, plan: &ChangePlan) -> Result<(), Error> {
         // Planning again keeps the author's time, and renews the expiry.
         let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
         match gate::status(plan, self.now) {
             PlanStatus::AwaitingApproval => {
-                all.base.awaiting_approval += 1;
-                self.age(&mut all.base.approval_age_ms, plan.author.at);
+                all.awaiting_approval += 1;
+                self.age(&mut all.approval_age_ms, plan.author.at);
             }
             PlanStatus::Denied if self.now.since(planned_at) < Millis::hours(1) => {
-                count_denial(&mut all.base, &plan.evaluation);
+                count_denial(all, &plan.evaluation);
             }
             _ => {}
         }
         if self.is_unfinished(plan)? {
-            let own = all.added.collections.entry(plan.frozen.collection.clone());
+            let own = all.collections.entry(plan.frozen.collection.clone());
             let id = plan_id(&plan.frozen.hash).to_owned();
             own.or_default().unfinished_plans.push(id);
         }
@@ -126,8 +123,8 @@ struct Tally {
 }
 
 impl Tally {
-    fn count(&mut self, health: &FullHealth) {
-        let operation = health.base.operation.as_ref();
+    fn count(&mut self, health: &ResourceHealth) {
+        let operation = health.operation.as_ref();
         let is_undone = operation.is_some_and(|it| it.purpose == StepPurpose::Undo);
         self.total += 1;
         match health.severity() {
@@ -164,7 +161,7 @@ impl Tally {
     }
 }
 
-pub(crate) fn control_summary(api: &Api) -> Result<FullSummary, Error> {
+pub(crate) fn control_summary(api: &Api) -> Result<ControlSummary, Error> {
     let (now, copy) = (api.leader.now(), api.replica.rehearsal()?);
     let reader = &copy.read();
     let onlooker = Onlooker {
@@ -172,11 +169,11 @@ pub(crate) fn control_summary(api: &Api) -> Result<FullSummary, Error> {
         rights: &Rights::everything(),
         now,
     };
-    let (registry, mut all) = (reader.registry(), FullSummary::default());
+    let (registry, mut all) = (reader.registry(), ControlSummary::default());
     let states = health_states().map(|state| (state.to_owned(), 0));
-    all.base.resources.extend(states);
+    all.resources.extend(states);
     for row in registry.providers()? {
-        all.base.providers.push(onlooker.provider(&row));
+        all.providers.push(onlooker.provider(&row));
     }
     onlooker.walk(None, None, |spec, health| {
         onlooker.count_resource(&mut all, spec, &health)?;
@@ -192,9 +189,9 @@ pub(crate) fn control_summary(api: &Api) -> Result<FullSummary, Error> {
 pub(crate) fn with_outcomes(
     api: &Api,
     call: &Call,
-    plans: Vec<wire::Plan>,
-) -> Result<Vec<Extended<wire::Plan, PlanHealth>>, Error> {
-    let has_succeeded = |plan: &wire::Plan| plan.status == PlanStatus::Succeeded;
+    plans: Vec<v1::Plan>,
+) -> Result<Vec<v1::Plan>, Error> {
+    let has_succeeded = |plan: &v1::Plan| plan.status == PlanStatus::Succeeded;
     let done = plans.iter().filter(|plan| has_succeeded(plan));
     let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
     let mut tallies = BTreeMap::<String, Tally>::new();
@@ -215,14 +212,13 @@ pub(crate) fn with_outcomes(
             })?;
         }
     }
-    let extend = |mut plan: wire::Plan| {
-        let mut added = PlanHealth::default();
+    let extend = |mut plan: v1::Plan| {
         let tally = tallies.get(&plan.plan_hash);
         if let Some(tally) = tally.filter(|_| has_succeeded(&plan)) {
             let (outcome, detail) = tally.verdict();
-            (added.outcome, plan.detail) = (Some(outcome.to_owned()), detail);
+            (plan.outcome, plan.detail) = (Some(outcome.to_owned()), detail);
         }
-        Extended::new(plan, added)
+        plan
     };
     Ok(plans.into_iter().map(extend).collect())
 }

@@ -15,7 +15,7 @@ use punctual_model::history::AuditRecord;
 use punctual_state::reader::lists::{AuditRange, Listing};
 use punctual_validate::convert::audit::{OBJECTS, audit_out, link_out, parts_of};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Owner of records about the cluster, tenants, queues and kinds.
 const NOBODY: TenantNo = TenantNo(0);
@@ -42,7 +42,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .param("id", "string", "Only objects of this name.")
             .param("since", "instant", "Only records from this time or later.")
             .param("until", "instant", "Before it.")
-            .gives_page::<wire::AuditRecord>("A page.")
+            .gives_page::<v1::AuditRecord>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain))
             .says("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")

@@ -16,7 +16,7 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_validate::convert::execution_name;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, OperationAction, limits};
+use punctual_wire::{self as wire, OperationAction, limits, v1};
 
 pub(super) fn routes() -> Vec<Route> {
     let act = |pattern, id, handler, summary| {
@@ -24,7 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("executions", summary)
             .writes()
             .takes::<wire::DeadLetterChoice>()
-            .gives::<wire::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
+            .gives::<v1::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
             .refuses(&[
                 Code::TenantNotFound,
                 Code::QueueNotAllowed,
@@ -120,10 +120,10 @@ async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Rep
         .collect();
     let reply = Reply::json(
         200,
-        &wire::DeadLetterResults {
+        &v1::DeadLetterResults::from(wire::Fields::<v1::DeadLetterResults> {
             items,
             operation: None,
-        },
+        }),
     )?;
     Ok(match index {
         Some(index) => reply.at_index(index),
@@ -182,10 +182,8 @@ async fn by_filter(
     if call.rehearsal.is_some() {
         operation.sample = found.sample;
     }
-    let answer = wire::DeadLetterResults {
-        items: Vec::new(),
-        operation: Some(operation),
-    };
+    let mut answer = v1::DeadLetterResults::default();
+    answer.operation = Some(operation);
     Ok(Reply::json(200, &answer)?
         .at_index(done.index)
         .replayed(done.is_replayed))

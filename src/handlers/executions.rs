@@ -23,11 +23,10 @@ use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, Selector};
-use punctual_validate::convert::chain::execution_added;
 use punctual_validate::convert::execution::cancelled_out;
 use punctual_validate::convert::filters::state_filter;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
  with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
@@ -70,8 +69,8 @@ fn writes() -> Vec<Route> {
             .param("added_by", "string", ADDED_BY)
             .adds_work()
             .takes::<wire::SubmitExecution>()
-            .gives::<wire::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
-            .gives::<wire::Execution>(200, "An existing execution, or the result of a dry run.")
+            .gives::<v1::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
+            .gives::<v1::Execution>(200, "An existing execution, or the result of a dry run.")
             .refuses(SUBMIT),
         batch::route().param("keep_latest", "boolean", KEEP_LATEST).param("batch", "string", BATCH).param("added_by", "string", ADDED_BY),
         Route::new(
@@ -136,7 +135,7 @@ fn reads() -> Vec<Route> {
             .param("finished_to", "instant", "Ended before this time.")
             .param("prefix", "string", "Only ids with this prefix.")
             .param("contains", "string", CONTAINS)
-            .gives_page::<wire::Execution>(
+            .gives_page::<v1::Execution>(
                 "A page of executions: open first, then finished, newest id first.",
             )
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
@@ -155,7 +154,7 @@ fn reads() -> Vec<Route> {
                 "string",
                 "`full` (default) or `basic`, which leaves the payload out.",
             )
-            .gives::<wire::Execution>(200, "The execution.")
+            .gives::<v1::Execution>(200, "The execution.")
             .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]),
         list(
             COLLECTION,
@@ -211,22 +210,16 @@ fn shown_after(
     call: &Call,
     (tenant, id): (&TenantId, &ExecutionId),
     done: &Done,
-) -> Result<(wire::FullExecution, Revision), Error> {
+) -> Result<(v1::Execution, Revision), Error> {
     let image = match submitted(done) {
         Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
         _ => Image::Basic,
     };
     match read_execution(api, call, tenant, id, image) {
         Err(error) if error.code == Code::ExecutionNotFound => {
-            let bare = wire::Execution {
-                execution_id: id.to_string(),
-                tenant: tenant.to_string(),
-                ..wire::Execution::default()
-            };
-            Ok((
-                wire::Extended::new(bare, Default::default()),
-                Revision::new(done.index, 0),
-            ))
+            let mut bare = v1::Execution::default();
+            (bare.execution_id, bare.tenant) = (id.to_string(), tenant.to_string());
+            Ok((bare, Revision::new(done.index, 0)))
         }
         shown => shown,
     }
@@ -317,8 +310,7 @@ async fn list(
         for found in &found.items {
             let payload = payload(&listing, no, found, query.is_full)?;
             let shown = show_execution((&api.replica.resident(), now), &tenant, found, payload);
-            let added = execution_added(found.execution());
-            items.push(wire::Extended::new(rights.shown_execution(shown), added));
+            items.push(rights.shown_execution(shown));
         }
         Ok(wire::Page {
             items,

@@ -77,22 +77,23 @@ fn host_out(rights: &Rights, name: &str, rows: &[Host]) -> wire::Host {
         queues.extend(worker.queues.is_empty().then_some(EVERY_QUEUE));
     }
     let last_seen_at = rows.iter().map(Host::last_seen_at).max();
-    let mut out = wire::Host::default();
-    name.clone_into(&mut out.host);
-    out.shared = rows.iter().any(|row| row.tenant.is_none());
-    for (label, values) in labels {
-        out.labels
-            .insert(label.clone(), Vec::from_iter(values).join(","));
+    let joined = |(label, values): (&String, BTreeSet<_>)| {
+        (label.clone(), Vec::<&str>::from_iter(values).join(","))
+    };
+    wire::Fields::<wire::Host> {
+        host: name.to_owned(),
+        shared: rows.iter().any(|row| row.tenant.is_none()),
+        labels: labels.into_iter().map(joined).collect(),
+        queues: queues.into_iter().map(str::to_owned).collect(),
+        first_seen_at: rows
+            .iter()
+            .map(|row| row.first_seen_at)
+            .min()
+            .map(Into::into),
+        last_seen_at: last_seen_at.map(Into::into),
+        forget_at: last_seen_at.map(|at| at.plus(FORGET_AFTER).into()),
     }
-    out.queues = queues.into_iter().map(str::to_owned).collect();
-    out.first_seen_at = rows
-        .iter()
-        .map(|row| row.first_seen_at)
-        .min()
-        .map(Into::into);
-    out.last_seen_at = last_seen_at.map(Into::into);
-    out.forget_at = last_seen_at.map(|at| at.plus(FORGET_AFTER).into());
-    out
+    .into()
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

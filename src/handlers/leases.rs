@@ -19,7 +19,7 @@ use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_validate::convert::{execution_name, tenant};
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// How long the reports inside a claim count against `tenant_writes` at most.
 const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
@@ -52,8 +52,8 @@ fn claims() -> Vec<Route> {
         )
         .waits()
         .repeated_by("request_id")
-        .takes::<wire::Claim>()
-        .gives::<wire::ClaimResult>(200, "Leases; the list may be empty."),
+        .takes::<v1::Claim>()
+        .gives::<v1::ClaimResult>(200, "Leases; the list may be empty."),
         row(
             "/v1/leases:claim",
             "claim",
@@ -62,8 +62,8 @@ fn claims() -> Vec<Route> {
         )
         .waits()
         .repeated_by("request_id")
-        .takes::<wire::Claim>()
-        .gives::<wire::ClaimResult>(200, "Leases; the list may be empty."),
+        .takes::<v1::Claim>()
+        .gives::<v1::ClaimResult>(200, "Leases; the list may be empty."),
     ]
 }
 
@@ -87,7 +87,7 @@ fn reports() -> Vec<Route> {
             "Reports success.",
         )
         .vital()
-        .takes::<wire::CompleteLeases>()
+        .takes::<v1::CompleteLeases>()
         .gives::<wire::ReportResults>(200, results)
         .refuses(&[Code::PayloadTooLarge]),
         row(
@@ -97,7 +97,7 @@ fn reports() -> Vec<Route> {
             "Reports failure.",
         )
         .vital()
-        .takes::<wire::FailLeases>()
+        .takes::<v1::FailLeases>()
         .gives::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:release",
@@ -106,7 +106,7 @@ fn reports() -> Vec<Route> {
             "Releases leases without using an attempt.",
         )
         .vital()
-        .takes::<wire::ReleaseLeases>()
+        .takes::<v1::ReleaseLeases>()
         .gives::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:report",
@@ -115,7 +115,7 @@ fn reports() -> Vec<Route> {
             "Reports completions, failures and releases together.",
         )
         .vital()
-        .takes::<wire::ReportLeases>()
+        .takes::<v1::ReportLeases>()
         .gives::<wire::ReportResults>(200, results)
         .refuses(&[Code::PayloadTooLarge]),
         row(
@@ -143,7 +143,8 @@ async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
     let mut issues = Issues::default();
-    let (body, logs) = body_with_logs::<wire::Claim>(&call, &mut issues)?;
+    let mut body: v1::Claim = call.body()?;
+    let logs = write::outputs(&mut issues, std::mem::take(&mut body.logs));
     let claim = lease::claim(&mut issues, body, queue, &mut || api.draw());
     let mut claim = issues.finish_with(claim)?;
     for queue in &claim.queues {
@@ -170,11 +171,10 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         ))
         .await?;
         let reports = lease::results_out(&items, &woven(&heard, results));
-        let answer = wire::ClaimResult {
-            reports,
-            server_time: Some(api.leader.now().into()),
-            ..wire::ClaimResult::default()
-        };
+        let mut answer = v1::ClaimResult::default();
+        answer.reports = reports;
+        answer.server_time = Some(api.leader.now().into());
+        answer.accepts_logs = lease::accepts_logs(&api.replica.resident());
         return claimed::reply(&api, answer, &[]);
     }
     let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
@@ -216,7 +216,8 @@ async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn complete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
-    let (body, logs) = body_with_logs::<wire::CompleteLeases>(&call, &mut issues)?;
+    let body: v1::CompleteLeases = call.body()?;
+    let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::completions(&mut issues, body.leases);
     said(api, &call, issues, worker, (items, logs)).await
@@ -224,7 +225,8 @@ async fn complete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
-    let (body, logs) = body_with_logs::<wire::FailLeases>(&call, &mut issues)?;
+    let body: v1::FailLeases = call.body()?;
+    let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::failures(&mut issues, body.leases, &mut || api.draw());
     said(api, &call, issues, worker, (items, logs)).await
@@ -232,7 +234,8 @@ async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn release(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
-    let (body, logs) = body_with_logs::<wire::ReleaseLeases>(&call, &mut issues)?;
+    let body: v1::ReleaseLeases = call.body()?;
+    let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::releases(&mut issues, body.leases, &mut || api.draw());
     said(api, &call, issues, worker, (items, logs)).await
@@ -240,21 +243,13 @@ async fn release(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
-    let (body, logs) = body_with_logs::<wire::ReportLeases>(&call, &mut issues)?;
+    let body: v1::ReportLeases = call.body()?;
+    let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let root = At::Root;
     let place = root.key("leases");
     let items = lease::report_items(&mut issues, &place, body.leases, &mut || api.draw());
     said(api, &call, issues, worker, (items, logs)).await
-}
-
-fn body_with_logs<T: serde::de::DeserializeOwned>(
-    call: &Call,
-    issues: &mut Issues,
-) -> Result<(T, Vec<Output>), Error> {
-    let (body, added): (T, wire::ReportLogs) =
-        punctual_validate::body::read_extended(&call.request.body, "logs")?;
-    Ok((body, write::outputs(issues, added.logs)))
 }
 
 /// Puts the last chunks of the logs in front of the reports that end their leases, and returns how many they are.

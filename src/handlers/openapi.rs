@@ -2,7 +2,6 @@
 //!
 //! Callers: `Api::new`, once. Invariant: what the router knows is in the document, because both read the same rows.
 
-mod extended;
 pub(crate) mod fields;
 mod schemas;
 

@@ -22,7 +22,7 @@ use punctual_validate::convert::operation::{
 use punctual_validate::convert::tenant as tenant_name;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 const COLLECTION: &str = "/v1/operations";
 
@@ -34,7 +34,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .writes()
             .narrows()
             .may_take::<wire::SteerOperation>()
-            .gives::<wire::Operation>(200, "The operation; `X-Outcome` says whether it changed.")
+            .gives::<v1::Operation>(200, "The operation; `X-Outcome` says whether it changed.")
             .refuses(&[Code::OperationNotFound, Code::OperationEnded])
     };
     vec![
@@ -46,8 +46,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .writes()
             .narrows()
             .takes::<wire::CreateOperation>()
-            .gives::<wire::Operation>(201, "It has begun.")
-            .gives::<wire::Operation>(200, "The result of a dry run: the number of matches, and the first ones.")
+            .gives::<v1::Operation>(201, "It has begun.")
+            .gives::<v1::Operation>(200, "The result of a dry run: the number of matches, and the first ones.")
             .refuses(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded, Code::DiskReserve]),
         Route::new("GET", COLLECTION, "listOperations", handler!(list))
             .says("operations", "Lists operations, newest first. Finished operations are kept for 30 days.")
@@ -55,13 +55,13 @@ pub(crate) fn routes() -> Vec<Route> {
             .narrows()
             .lists()
             .param("tenant", "string", "Only operations of this tenant.")
-            .gives_page::<wire::Operation>("A page.")
+            .gives_page::<v1::Operation>("A page.")
             .refuses(&[Code::InvalidCursor]),
         Route::new("GET", "/v1/operations/{operation}", "getOperation", handler!(get))
             .says("operations", "Reads an operation with its progress.")
             .reads()
             .narrows()
-            .gives::<wire::Operation>(200, "The operation.")
+            .gives::<v1::Operation>(200, "The operation.")
             .refuses(&[Code::OperationNotFound]),
         steers(
             "/v1/operations/{operation}:pause",
@@ -186,7 +186,7 @@ pub(super) fn shown(
     resident: &Resident,
     rights: &Rights,
     row: &Operation,
-) -> Option<wire::Operation> {
+) -> Option<v1::Operation> {
     let tenant = match &row.deletion {
         Some(deletion) => &deletion.tenant,
         None => &resident.tenants.get(&row.tenant)?.id,
@@ -220,7 +220,7 @@ pub(crate) fn read_operation(
     api: &Api,
     call: &Call,
     id: OperationId,
-) -> Result<wire::Operation, Error> {
+) -> Result<v1::Operation, Error> {
     let reader = api.state(call);
     let row = reader.operations.get(&id);
     let mut found = row

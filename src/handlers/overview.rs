@@ -27,7 +27,7 @@ use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
 use punctual_state::reader::lists::Listing;
 use punctual_validate::convert::filters::group_name;
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, Concern, ConcernObject as About};
+use punctual_wire::{self as wire, Concern, ConcernObject as About, v1};
 
 /// Concerns that are shown; the rest is counted.
 const SHOWN: usize = 20;
@@ -116,10 +116,9 @@ fn paused(pause: &PauseInfo) -> String {
     }
 }
 
-fn control(whole: &wire::FullSummary) -> Vec<Concern> {
+fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
     use wire::SyncState::{Drifted, Duplicate, Failed, Missing, Quarantined, Stale};
     use wire::health_state::{FAILING, NOT_RUNNING};
-    let summary = &whole.base;
     let counted = |object, id: &str, count: u64, noun: &str| Concern {
         count,
         ..concern(
@@ -145,7 +144,7 @@ fn control(whole: &wire::FullSummary) -> Vec<Concern> {
         let count = summary.resources.get(state).copied().unwrap_or_default();
         all.push(counted(About::Resources, state, count, "managed resource"));
     }
-    for (collection, it) in &whole.added.collections {
+    for (collection, it) in &summary.collections {
         all.extend(it.unfinished_plans.iter().map(|plan| {
             let detail = format!("Plan {plan} of collection {collection} is only partly applied");
             Concern {
@@ -265,7 +264,7 @@ impl Look<'_> {
     }
 
     /// Names the job that failed last in a group, with its own message. The group's message has placeholders for numbers.
-    fn failure(&self, group: &DeadGroup, latest: Option<&wire::Execution>) -> String {
+    fn failure(&self, group: &DeadGroup, latest: Option<&v1::Execution>) -> String {
         let schedule = latest.and_then(|it| it.schedule_id.clone());
         let job = schedule.or_else(|| group.kind.as_ref().map(ToString::to_string));
         let mut text = format!("{} failed", job.as_deref().unwrap_or("A job"));

@@ -18,7 +18,7 @@ use punctual_state::reader::lists::{Listing, Size};
 use punctual_validate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
 use punctual_validate::issues::Issues;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 const ITEM: &str = "/v1/queues/{queue}";
 
@@ -107,7 +107,7 @@ fn definitions() -> Vec<Route> {
         )
         .reads()
         .narrows()
-        .gives::<wire::QueueStats>(200, "The figures.")
+        .gives::<v1::QueueStats>(200, "The figures.")
         .refuses(NONE),
     ]
 }
@@ -274,20 +274,20 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                         backlog,
                     })
                 });
-        let mut added = wire::QueueStatsAdded::default();
+        let mut shown = wire::DeadLetterStats::default();
         if let Some(state) = reader.queues.get(&no).and_then(|row| row.dead_letters) {
-            let shown = &mut added.dead_letters;
             (shown.max, shown.expired, shown.dropped) = (state.max, state.expired, state.dropped);
             shown.last_removed_at = state.last_removed_at.map(Into::into);
         }
-        let base = wire::QueueStats {
+        let stats = wire::Fields::<v1::QueueStats> {
             queue: queue.to_string(),
             backlog: backlog(&reader, no),
             oldest_due_at: oldest.map(Into::into),
             oldest_wait_ms: oldest.map(|at| now.since(at)).map(|Millis(ms)| ms),
             tenants: tenants.collect(),
+            dead_letters: shown,
         };
-        Ok(wire::Extended::new(base, added))
+        Ok(v1::QueueStats::from(stats))
     });
     Reply::json(200, &figures.await?)
 }

@@ -9,7 +9,7 @@ mod write;
 use punctual_api::access::Right;
 use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::Code;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 const COLLECTION: &str = "/v1/tenants/{tenant}/schedules";
 const ITEM: &str = "/v1/tenants/{tenant}/schedules/{schedule}";
@@ -61,9 +61,9 @@ fn puts() -> Vec<Route> {
             "string",
             "What happens to runs of the old definition that are due but have not fired. `keep` (default) fires them; `drop` records them as skipped with the reason `superseded`.",
         )
-        .takes::<wire::Schedule>()
-        .gives::<wire::Schedule>(201, "Created.")
-        .gives::<wire::Schedule>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+        .takes::<v1::Schedule>()
+        .gives::<v1::Schedule>(201, "Created.")
+        .gives::<v1::Schedule>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
         .refuses(PUT);
     let mut patch = put.clone().param(
         "payload",
@@ -91,9 +91,9 @@ fn puts() -> Vec<Route> {
         )
         .writes()
         .adds_work()
-        .takes::<wire::Schedule>()
-        .gives::<wire::Schedule>(201, "Created.")
-        .gives::<wire::Schedule>(
+        .takes::<v1::Schedule>()
+        .gives::<v1::Schedule>(201, "Created.")
+        .gives::<v1::Schedule>(
             200,
             "The result of a dry run: the object that would be created.",
         )
@@ -110,7 +110,7 @@ fn puts() -> Vec<Route> {
         )
         .writes()
         .adds_work()
-        .takes::<wire::ScheduleBatch>()
+        .takes::<v1::ScheduleBatch>()
         .gives::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
         .refuses(&[Code::TenantNotFound]),
         delete(),
@@ -155,7 +155,7 @@ fn actions() -> Vec<Route> {
         )
         .conditional()
         .may_take::<wire::PauseSchedule>()
-        .gives::<wire::Schedule>(200, "The schedule."),
+        .gives::<v1::Schedule>(200, "The schedule."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:resume",
             "resumeSchedule",
@@ -164,7 +164,7 @@ fn actions() -> Vec<Route> {
         )
         .conditional()
         .may_take::<wire::ResumeSchedule>()
-        .gives::<wire::ResumeResult>(200, "The schedule, and the numbers of occurrences caught up and skipped."),
+        .gives::<v1::ResumeResult>(200, "The schedule, and the numbers of occurrences caught up and skipped."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:trigger",
             "triggerSchedule",
@@ -187,9 +187,9 @@ fn actions() -> Vec<Route> {
             "boolean",
             "Leaves out the times that already succeeded or are still open. The range must be within the retention of successful executions.",
         )
-        .takes::<wire::Backfill>()
-        .gives::<wire::Operation>(201, "It has begun.")
-        .gives::<wire::Operation>(
+        .takes::<v1::Backfill>()
+        .gives::<v1::Operation>(201, "It has begun.")
+        .gives::<v1::Operation>(
             200,
             "The result of a dry run: the number of occurrences, and the first ones.",
         ),
@@ -226,7 +226,7 @@ fn reads() -> Vec<Route> {
         Route::new("GET", ITEM, "getSchedule", handler!(read::get))
             .says("schedules", "Reads a schedule.")
             .reads()
-            .gives::<wire::Schedule>(200, "The schedule.")
+            .gives::<v1::Schedule>(200, "The schedule.")
             .refuses(NONE),
         Route::new("GET", COLLECTION, "listSchedules", handler!(read::list))
             .says("schedules", "Lists schedules by name.")
@@ -261,7 +261,7 @@ fn reads() -> Vec<Route> {
                 "string",
                 "Only schedules whose last execution ended in this state.",
             )
-            .gives_page::<wire::Schedule>("A page.")
+            .gives_page::<v1::Schedule>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
     ]
 }
@@ -300,7 +300,7 @@ fn times() -> Vec<Route> {
         )
         .reads()
         .lists()
-        .gives_page::<wire::OccurrenceRecord>("A page; open executions come first.")
+        .gives_page::<v1::OccurrenceRecord>("A page; open executions come first.")
         .refuses(PAGE),
         Route::new(
             "GET",
@@ -319,7 +319,7 @@ fn times() -> Vec<Route> {
             "string",
             "`basic` (default) omits payloads, and `full` includes them.",
         )
-        .gives_page::<wire::Generation>("A page.")
+        .gives_page::<v1::Generation>("A page.")
         .refuses(PAGE),
         Route::new(
             "POST",

@@ -20,14 +20,14 @@ use punctual_model::command::{Actor, Expect};
 use punctual_oidc::{self as oidc, Attempt, Identity};
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 pub(super) fn routes() -> Vec<Route> {
     let signs_in = |route: Route| {
         route
             .needs(Right::Open)
             .asks_leader()
-            .gives::<wire::NewToken>(201, "The token with its secret, which is shown only once.")
+            .gives::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
             .refuses(&[
                 Code::SsoNotConfigured,
                 Code::Unauthenticated,
@@ -50,7 +50,7 @@ pub(super) fn routes() -> Vec<Route> {
         signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange)))
             .says("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
             .takes::<wire::ExchangeJwt>()
-            .gives::<wire::NewToken>(200, "A dry run: the secret is empty."),
+            .gives::<v1::NewToken>(200, "A dry run: the secret is empty."),
     ]
 }
 

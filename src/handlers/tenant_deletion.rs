@@ -12,7 +12,7 @@ use punctual_leader::operations::Count;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant};
 use punctual_validate::defaults;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{limits, v1};
 
 pub(super) fn route() -> Route {
     const SAYS: &str = "Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the tenant.";
@@ -30,7 +30,7 @@ pub(super) fn route() -> Route {
         "string",
         "How long to wait before deleting any data. Default: one day.",
     )
-    .gives::<wire::Operation>(
+    .gives::<v1::Operation>(
         202,
         "The operation. A repeated request returns the same operation.",
     )

@@ -20,7 +20,7 @@ use punctual_model::command::{Command, Expect};
 use punctual_validate::defaults;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// The rows. A secret cannot be told again, so none of them takes an `Idempotency-Key`: a repeat finds the name taken.
 #[must_use]
@@ -33,13 +33,13 @@ pub(crate) fn routes() -> Vec<Route> {
         route
             .asks_leader()
             .param("reason", "string", "A reason for the audit log.")
-            .gives::<wire::NewToken>(201, "The token with its secret, which is shown only once.")
-            .gives::<wire::NewToken>(200, "A dry run: the secret is empty.")
+            .gives::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
+            .gives::<v1::NewToken>(200, "A dry run: the secret is empty.")
     };
     let none: &[Code] = &[Code::TokenNotFound];
     vec![
         makes(row("POST", "/v1/tokens", "createToken", handler!(create), "Creates a token."))
-            .takes::<wire::CreateToken>()
+            .takes::<v1::CreateToken>()
             .refuses(&[Code::AlreadyExists, Code::QuotaReached]),
         makes(row(
             "POST",
@@ -49,7 +49,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
         ))
         .needs(Right::Known)
-        .may_take::<wire::CreateToken>()
+        .may_take::<v1::CreateToken>()
         .refuses(&[Code::AlreadyExists, Code::QuotaReached, Code::Forbidden]),
         makes(row(
             "POST",
@@ -64,12 +64,12 @@ pub(crate) fn routes() -> Vec<Route> {
             .needs(Right::Administer)
             .reads()
             .lists()
-            .gives_page::<wire::Token>("A page.")
+            .gives_page::<v1::Token>("A page.")
             .refuses(&[Code::InvalidCursor]),
         row("GET", "/v1/tokens:self", "getOwnToken", handler!(own), "The token that the caller sent.")
             .needs(Right::Known)
             .reads()
-            .gives::<wire::Token>(200, "The token.")
+            .gives::<v1::Token>(200, "The token.")
             .refuses(none),
         row(
             "DELETE",
@@ -86,8 +86,9 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn shown(row: &Token) -> wire::Token {
-    wire::Token {
+fn shown(row: &Token) -> v1::Token {
+    let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
+    wire::Fields::<v1::Token> {
         token: row.id.to_string(),
         roles: row.spec.roles.clone(),
         tenants: row.spec.tenants.clone(),
@@ -97,26 +98,15 @@ fn shown(row: &Token) -> wire::Token {
         created_at: Some(row.created_at.into()),
         expires_at: row.spec.expires_at.map(Into::into),
         last_used_at: row.last_used_at.map(Into::into),
+        collections: listed(&row.spec.collections),
+        providers: listed(&row.spec.providers),
     }
+    .into()
 }
 
-fn shown_with_grants(row: &Token) -> wire::Extended<wire::Token, wire::TokenGrants> {
-    let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
-    let mut grants = wire::TokenGrants::default();
-    (grants.collections, grants.providers) =
-        (listed(&row.spec.collections), listed(&row.spec.providers));
-    wire::Extended::new(shown(row), grants)
-}
-
-fn read_body(call: &Call) -> Result<(wire::CreateToken, wire::TokenGrants), Error> {
-    punctual_validate::additions::read(&call.request.body, &["/collections", "/providers"])
-}
-
-/// Adds the collections and providers that a request grants.
-fn grant(issues: &mut Issues, grants: wire::TokenGrants, spec: &mut TokenSpec) {
+/// Rejects collections and providers that would have no effect.
+fn check_grants(issues: &mut Issues, spec: &TokenSpec) {
     let (collections, providers) = (At::Root.key("collections"), At::Root.key("providers"));
-    spec.collections = names(issues, &collections, grants.collections).unwrap_or_default();
-    spec.providers = names(issues, &providers, grants.providers).unwrap_or_default();
     if !spec.collections.is_empty() && spec.tenants.is_none() {
         issues.add(
             &collections,
@@ -148,7 +138,7 @@ fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option
 }
 
 /// What a body asks for, checked by itself.
-fn asked(issues: &mut Issues, body: wire::CreateToken, now: Timestamp) -> TokenSpec {
+fn asked(issues: &mut Issues, body: v1::CreateToken, now: Timestamp) -> TokenSpec {
     let root = At::Root;
     let place = root.key("roles");
     let mut roles = body.roles.unwrap_or_default();
@@ -166,17 +156,19 @@ fn asked(issues: &mut Issues, body: wire::CreateToken, now: Timestamp) -> TokenS
     }
     let life = body.expires_in;
     let life = life.map(|span| issues.span(&root.key("expires_in"), span, &limits::TOKEN_LIFE_MS));
-    TokenSpec {
+    let spec = TokenSpec {
         secrets: Vec::new(),
         roles,
         tenants,
         queues,
         sees_payloads: body.payloads.unwrap_or(false),
-        collections: Vec::new(),
-        providers: Vec::new(),
+        collections: names(issues, &root.key("collections"), body.collections).unwrap_or_default(),
+        providers: names(issues, &root.key("providers"), body.providers).unwrap_or_default(),
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
-    }
+    };
+    check_grants(issues, &spec);
+    spec
 }
 
 fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
@@ -199,20 +191,16 @@ fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (body, grants) = read_body(&call)?;
+    let body: v1::CreateToken = call.body()?;
     let mut issues = Issues::default();
     let name = name_of(&mut issues, body.token.as_deref());
-    let mut spec = asked(&mut issues, body, api.leader.now());
-    grant(&mut issues, grants, &mut spec);
+    let spec = asked(&mut issues, body, api.leader.now());
     let name = issues.finish_with(name)?;
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
 async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (mut body, mut grants) = match call.request.body.trim_ascii() {
-        [] => Default::default(),
-        _ => read_body(&call)?,
-    };
+    let mut body: v1::CreateToken = call.body_or_default()?;
     let parent = own_token(&call)?;
     if parent.id.is_identity() {
         let detail = "a session from single sign-on cannot create derived tokens; use the session itself, or ask an admin for a token";
@@ -226,9 +214,9 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     body.roles.get_or_insert_with(|| given.roles.clone());
     body.tenants = body.tenants.or_else(|| given.tenants.clone());
     body.queues = body.queues.or_else(|| given.queues.clone());
-    let inherited = shown_with_grants(&parent).added;
-    grants.collections = grants.collections.or(inherited.collections);
-    grants.providers = grants.providers.or(inherited.providers);
+    let inherited = shown(&parent);
+    body.collections = body.collections.or(inherited.collections);
+    body.providers = body.providers.or(inherited.providers);
     let life = Millis(defaults::MINTED_LIFE_MS);
     body.expires_in.get_or_insert(wire::Span(life));
     let drawn = || format!("{}.{:08x}", parent.id, api.runtime.random_u64() >> 32);
@@ -236,7 +224,6 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let name = name_of(&mut issues, Some(&name));
     let mut spec = asked(&mut issues, body, api.leader.now());
-    grant(&mut issues, grants, &mut spec);
     let name = issues.finish_with(name)?;
     if !is_within(&spec, given) {
         let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
@@ -369,14 +356,15 @@ pub(super) async fn write(
         expect,
     });
     let done = actions::admin::administer(api, call, object, &purpose, command).await?;
-    let token = shown_with_grants(&find(api, call, token.as_str())?);
+    let token = shown(&find(api, call, token.as_str())?);
     // That of a dry run would open nothing.
     let secret = if call.rehearsal.is_some() {
         String::new()
     } else {
         secret
     };
-    let reply = Reply::json(201, &serde_json::json!({"secret": secret, "token": token}))?;
+    let created: v1::NewToken = wire::Fields::<v1::NewToken> { secret, token }.into();
+    let reply = Reply::json(201, &created)?;
     Ok(reply.at_index(done.index).with("cache-control", "no-store"))
 }
 
@@ -399,10 +387,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let now = api.leader.now();
     let resident = api.replica.resident();
     let live = resident.tokens.values().filter(|row| row.holds(now));
-    page_of(
-        &query,
-        live.map(|row| (row.id.as_str(), shown_with_grants(row))),
-    )
+    page_of(&query, live.map(|row| (row.id.as_str(), shown(row))))
 }
 
 fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
@@ -415,7 +400,7 @@ fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
 }
 
 async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &shown_with_grants(own_token(&call)?.as_ref()))
+    Reply::json(200, &shown(own_token(&call)?.as_ref()))
 }
 
 /// Whether a caller may end a token: an admin any, others their own and what they minted.

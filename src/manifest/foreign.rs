@@ -11,7 +11,7 @@ use punctual_model::provider::{ForeignOptions, ProviderType};
 use punctual_state::desired::freeze::hash;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 const HERE: &str = "or remove the field provider to run it on this scheduler instead";
 /// PostgreSQL cuts longer names without a word.
@@ -194,7 +194,7 @@ impl Checker {
     ///
     /// # Errors
     /// `invalid_request`, with places inside `spec`.
-    pub fn job_at(&self, kind: ProviderType, job: &wire::ProviderJob) -> Result<(), Error> {
+    pub fn job_at(&self, kind: ProviderType, job: &v1::ProviderJob) -> Result<(), Error> {
         let desired = DesiredState {
             spec: self.job(&job.spec.parse().unwrap_or_default())?,
             foreign: Some(ForeignOptions {

@@ -135,7 +135,7 @@ impl Checker {
             r#"{"rule":{"cron":"@daily"}}"#,
         )?;
         let mut plain = spec_out(&plain.spec, plain.queue.to_string(), false);
-        (plain.base.kind, plain.base.rule.cron) = (None, None);
+        (plain.kind, plain.rule.cron) = (None, None);
         checker.defaults = value(&plain)?;
         Ok(checker)
     }
@@ -297,10 +297,9 @@ impl Checker {
             ),
             ResourceKind::Provider => self.provider(&name.name, &text)?,
             ResourceKind::Policy => {
-                let (spec, added) = policy::read(&text)?;
-                let mut whole = value(&spec)?;
-                added.merge_into(&mut whole)?;
-                policy::version(&At::Root, &name.name, (spec, added), &self.zones)?;
+                let spec: punctual_wire::v1::PolicySpec = body::read(text.as_bytes())?;
+                let whole = value(&spec)?;
+                policy::version(&At::Root, &name.name, spec, &self.zones)?;
                 (whole, json!({"status": "active"}))
             }
         };
@@ -323,11 +322,11 @@ impl Checker {
         let defined = self.definition(name, text)?;
         let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
         let (_, id) = schedule_id(name)?;
-        let base = &mut shown.base;
-        base.kind
-            .take_if(|kind| kind == id.as_str() || base.http.is_some());
+        shown
+            .kind
+            .take_if(|kind| kind == id.as_str() || shown.http.is_some());
         // Its default is the time of the write.
-        base.rule.anchor = base.rule.anchor.filter(|_| has_anchor);
+        shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
         let mut short = value(&shown)?;
         strip(&mut short, &self.defaults);
         // Some defaults depend on other fields.
@@ -359,7 +358,7 @@ impl Checker {
         let found = definition(
             &mut issues,
             &At::Root,
-            body::read::<body::ScheduleBody>(spec.as_bytes())?.0,
+            body::read(spec.as_bytes())?,
             (&tenant, &id),
             context,
         );

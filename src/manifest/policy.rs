@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use crate::{Checker, check_name, note_below, value};
+use crate::{Checker, check_name, note_below};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
@@ -15,37 +12,10 @@ use punctual_model::control::{
 };
 use punctual_state::desired::rules::{self, Subject, Times};
 use punctual_state::desired::steps::DIMENSIONS;
-use punctual_validate::additions;
 use punctual_validate::convert::labels;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, limits};
-
-/// The fields of a policy that [`wire::PolicySpec`] does not have.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Added {
-    scope: Option<wire::PolicyScopeAdded>,
-    rules: Option<wire::PolicyRulesAdded>,
-}
-
-impl Added {
-    /// Adds the fields to the JSON form of a policy.
-    pub fn merge_into(&self, policy: &mut Value) -> Result<(), Error> {
-        if let Some(operations) = self.scope.as_ref().and_then(|it| it.operations.as_ref()) {
-            policy["scope"]["operations"] = value(operations)?;
-        }
-        if let Some(waves) = self.rules.as_ref().and_then(|it| it.waves.as_ref()) {
-            policy["rules"]["waves"] = value(waves)?;
-        }
-        Ok(())
-    }
-}
-
-/// Reads the `spec` of a policy strictly.
-pub fn read(spec: &str) -> Result<(wire::PolicySpec, Added), Error> {
-    additions::read(spec.as_bytes(), &["/scope/operations", "/rules/waves"])
-}
+use punctual_wire::{self as wire, limits, v1};
 
 fn operations(
     issues: &mut Issues,
@@ -92,11 +62,11 @@ pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>
 pub fn version(
     at: &At<'_>,
     name: &str,
-    (wire, added): (wire::PolicySpec, Added),
+    wire: v1::PolicySpec,
     zones: &ZoneData,
 ) -> Result<PolicyVersion, Error> {
     let mut issues = Issues::default();
-    let mut version = PolicyVersion {
+    let version = PolicyVersion {
         policy_id: name.to_owned(),
         status: wire.status.unwrap_or_default(),
         effective_at: wire
@@ -115,14 +85,10 @@ pub fn version(
         ),
         ..PolicyVersion::default()
     };
-    let given = added.scope.and_then(|it| it.operations);
-    version.scope.operations = operations(&mut issues, &at.key("scope").key("operations"), given);
-    let given = added.rules.and_then(|it| it.waves);
-    version.rules.waves = given.map(|it| waves(&mut issues, &at.key("rules").key("waves"), &it));
     issues.finish().map(|()| version)
 }
 
-fn scope(issues: &mut Issues, at: &At<'_>, wire: wire::PolicyScope) -> PolicyScope {
+fn scope(issues: &mut Issues, at: &At<'_>, wire: v1::PolicyScope) -> PolicyScope {
     PolicyScope {
         collections: globs(issues, &at.key("collections"), wire.collections),
         tenants: globs(issues, &at.key("tenants"), wire.tenants),
@@ -135,14 +101,14 @@ fn scope(issues: &mut Issues, at: &At<'_>, wire: wire::PolicyScope) -> PolicySco
         providers: globs(issues, &at.key("providers"), wire.providers),
         labels: labels(issues, &at.key("labels"), wire.labels),
         actions: list(issues, &at.key("actions"), wire.actions),
-        operations: Vec::new(),
+        operations: operations(issues, &at.key("operations"), wire.operations),
     }
 }
 
 fn typed_rules(
     issues: &mut Issues,
     at: &At<'_>,
-    wire: wire::PolicyRules,
+    wire: v1::PolicyRules,
     zones: &ZoneData,
 ) -> PolicyRules {
     let (place, mut windows) = (at.key("windows"), Vec::new());
@@ -176,7 +142,7 @@ fn typed_rules(
         allowed_commands: globs(issues, &at.key("allowed_commands"), wire.allowed_commands),
         denied_commands: globs(issues, &at.key("denied_commands"), wire.denied_commands),
         windows,
-        waves: None,
+        waves: wire.waves.map(|it| waves(issues, &at.key("waves"), &it)),
         max_in_flight: caps(
             issues,
             &at.key("max_in_flight"),

@@ -6,7 +6,7 @@ use punctual_calendar::ZoneData;
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::outdated::Outdated;
-use punctual_wire as wire;
+use punctual_wire::v1;
 
 #[test]
 fn a_stored_value_passes_and_a_new_one_does_not() {
@@ -20,7 +20,7 @@ fn a_stored_value_passes_and_a_new_one_does_not() {
         let text = format!(
             r#"{{"rule":{{"cron":"@daily"}},"priority":1,"payload":{payload},"concurrency_key":"{key}"}}"#
         );
-        let mut body: wire::Schedule = serde_json::from_str(&text).unwrap();
+        let mut body: v1::Schedule = serde_json::from_str(&text).unwrap();
         let outdated = Outdated::take(&mut body, Some(&stored));
         let found = checker.definition(&name, &serde_json::to_string(&body).unwrap());
         found.map(|found| outdated.put_back(found).spec.template)

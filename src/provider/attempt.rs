@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{JOBS_MAX, Provider, excerpt, sent};
 use punctual_client::worker::{Handler, Outcome, Work};
 use punctual_client::{Call, Client, Error};
+use punctual_wire::v1::{ProviderJob, ScanReport, StepReport};
 use punctual_wire::{
-    FullJob, JobRuns, Lease, Mutation, ScanAnswer, ScanReport, SendOutcome, SendResult, StepAnswer,
-    StepPayload, StepReport, system,
+    Fields, Mutation, ScanAnswer, SendOutcome, SendResult, StepAnswer, StepPayload, system,
 };
 
 /// A scan has many pages: it may take as long as so many single reads.
@@ -29,10 +29,9 @@ impl Handler for Attempts {
     const ENDS_LEASE: bool = true;
 
     async fn run(&self, work: Work) -> Outcome {
-        let lease = work.lease();
-        let done = match (lease.kind.as_str(), work.payload::<StepPayload>()) {
-            (system::SCAN, _) => self.scan(lease).await,
-            (system::STEP, Ok(step)) => self.step(lease, &step.name).await,
+        let done = match (work.lease().kind.as_str(), work.payload::<StepPayload>()) {
+            (system::SCAN, _) => self.scan(&work).await,
+            (system::STEP, Ok(step)) => self.step(&work, &step.name).await,
             _ => {
                 return Outcome::fail_for_good(
                     "Payload",
@@ -51,44 +50,42 @@ impl Handler for Attempts {
     }
 }
 
-/// The run history of each job of a report, in order.
-type Histories = Vec<Option<JobRuns>>;
-
-/// A step or scan report in which each job has its `runs`. `None`: no job has any.
-fn with_runs(report: &impl Serialize, histories: &Histories) -> Option<Value> {
-    histories.iter().flatten().next()?;
-    let mut report = serde_json::to_value(report).ok()?;
-    let jobs = match report.get("jobs").is_some() {
-        true => report.get_mut("jobs")?.as_array_mut()?.as_mut_slice(),
-        false => std::slice::from_mut(report.get_mut("job")?),
+/// Removes the run history from the jobs of a report, and returns whether there was any.
+fn remove_runs(report: &mut Value) -> bool {
+    let jobs = match report["jobs"].is_array() {
+        true => report["jobs"].as_array_mut().map(Vec::as_mut_slice),
+        false => report.get_mut("job").map(std::slice::from_mut),
     };
-    for (job, runs) in jobs.iter_mut().zip(histories) {
-        let runs = serde_json::to_value(runs).ok()?;
-        job.as_object_mut()?.insert("runs".to_owned(), runs);
-    }
-    Some(report)
+    let jobs = jobs.into_iter().flatten().filter_map(Value::as_object_mut);
+    jobs.filter_map(|job| job.remove("runs")).count() > 0
 }
 
 impl Attempts {
     /// Sends a report to `steps:report` or `scans:report`.
-    async fn report<T: DeserializeOwned>(
+    async fn report<T: DeserializeOwned + Send>(
         &self,
-        lease: &Lease,
+        work: &Work,
         noun: &str,
-        (report, histories): &(impl Serialize + Sync, Histories),
+        report: &(impl Serialize + Sync),
     ) -> Result<T, Error> {
-        let post = || Call::repeatable_post(format!("/v1/queues/{}/{noun}:report", lease.queue));
-        if let Some(full) = with_runs(report, histories) {
-            match self.client.call(post().json(&full)?).await {
-                // A server of an earlier release does not know `runs`.
-                Err(Error::Problem(problem)) if problem.code == "invalid_request" => {}
-                other => return other.map(|answer| answer.value),
-            }
+        let post =
+            || Call::repeatable_post(format!("/v1/queues/{}/{noun}:report", work.lease().queue));
+        let first = self
+            .client
+            .call(post().json(report)?)
+            .await
+            .map(|answer| answer.value);
+        // A server of 0.1.0 does not know `runs`.
+        if matches!(&first, Err(Error::Problem(problem)) if problem.code == "invalid_request")
+            && let Ok(mut report) = serde_json::to_value(report)
+            && remove_runs(&mut report)
+        {
+            return Ok(self.client.call(post().json(&report)?).await?.value);
         }
-        Ok(self.client.call(post().json(report)?).await?.value)
+        first
     }
 
-    async fn read(&self, name: Option<&str>) -> Result<Vec<FullJob>, String> {
+    async fn read(&self, name: Option<&str>) -> Result<Vec<ProviderJob>, String> {
         let limit = self.provider.read_timeout * name.map_or(READS_IN_A_SCAN, |_| 1);
         let error = match timeout(limit, self.provider.adapter.read(name)).await {
             Ok(Ok(jobs)) if jobs.len() <= JOBS_MAX => return Ok(jobs),
@@ -110,19 +107,16 @@ impl Attempts {
         Err(error)
     }
 
-    async fn scan(&self, lease: &Lease) -> Result<(), Error> {
-        let report = |read: Result<Vec<FullJob>, String>| async move {
-            let error = read.as_ref().err().cloned();
-            let jobs = read.unwrap_or_default().into_iter();
-            let (jobs, histories): (Vec<_>, Histories) =
-                jobs.map(|job| (job.base, job.added.runs)).unzip();
-            let report = ScanReport {
-                worker_id: self.provider.settings.worker_id.clone(),
-                lease: lease.reference(),
-                jobs: error.is_none().then_some(jobs),
-                error,
-            };
-            self.report::<ScanAnswer>(lease, "scans", &(report, histories))
+    async fn scan(&self, work: &Work) -> Result<(), Error> {
+        let report = |read: Result<Vec<ProviderJob>, String>| async move {
+            let mut report = ScanReport::default();
+            report
+                .worker_id
+                .clone_from(&self.provider.settings.worker_id);
+            report.lease = work.lease().reference();
+            report.error = read.as_ref().err().cloned();
+            report.jobs = read.ok();
+            self.report::<ScanAnswer>(work, "scans", &report)
                 .await
                 .map(drop)
         };
@@ -138,33 +132,27 @@ impl Attempts {
         }
     }
 
-    async fn observe(
-        &self,
-        lease: &Lease,
-        name: &str,
-        sent: Option<SendResult>,
-    ) -> (StepReport, Histories) {
+    async fn observe(&self, work: &Work, name: &str, sent: Option<SendResult>) -> StepReport {
         let read = self.read(Some(name)).await;
         let absent = read.as_ref().is_ok_and(Vec::is_empty).then_some(true);
         let error = read.as_ref().err().cloned();
         let job = read.unwrap_or_default().pop();
-        let (job, runs) = job.map(|job| (job.base, job.added.runs)).unzip();
-        let report = StepReport {
+        Fields::<StepReport> {
             worker_id: self.provider.settings.worker_id.clone(),
-            lease: lease.reference(),
+            lease: work.lease().reference(),
             absent,
             error,
             job,
             sent,
             adapter_version: Some(self.provider.adapter.version().into()),
-        };
-        (report, Vec::from_iter(runs))
+        }
+        .into()
     }
 
-    async fn step(&self, lease: &Lease, name: &str) -> Result<(), Error> {
-        let before = self.observe(lease, name, None).await;
+    async fn step(&self, work: &Work, name: &str) -> Result<(), Error> {
+        let before = self.observe(work, name, None).await;
         let asked = Instant::now();
-        let answer: StepAnswer = self.report(lease, "steps", &before).await?;
+        let answer: StepAnswer = self.report(work, "steps", &before).await?;
         let Some(call) = answer.send else {
             return Ok(());
         };
@@ -175,8 +163,8 @@ impl Attempts {
             provider = self.provider.name, job = name, version = call.version, outcome = ?result.outcome, detail = result.detail,
             "{}", if call.delete { "delete" } else if call.enabled { "put" } else { "put, disabled" }
         );
-        let after = self.observe(lease, name, Some(result)).await;
-        self.report::<StepAnswer>(lease, "steps", &after)
+        let after = self.observe(work, name, Some(result)).await;
+        self.report::<StepAnswer>(work, "steps", &after)
             .await
             .map(drop)
     }

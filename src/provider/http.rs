@@ -2,6 +2,7 @@
 //!
 //! Callers: `provider::attempt`. Invariant: no request is repeated, and no redirect is followed.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,9 +16,8 @@ use tokio::time::Instant;
 use super::{Adapter, JOBS_MAX, sent};
 use punctual_base::time::Millis;
 use punctual_client::{Authorities, HttpTransport, Method, Request, Response, Transport as _};
-use punctual_wire::{
-    Extended, FullJob, Mutation, ProviderJob, ProviderJobAdded, SendOutcome, SendResult,
-};
+use punctual_wire::v1::ProviderJob;
+use punctual_wire::{Json, Mutation, SendOutcome, SendResult};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -35,21 +35,22 @@ pub(super) struct Http {
     transport: HttpTransport,
 }
 
-/// The optional field `runs` of a job. A service may already use that name for something else, which is ignored.
+/// A job in a service's response. A service may already use the name `runs` for something else, which is ignored.
 #[derive(Deserialize)]
-struct Optional {
-    #[serde(default)]
-    runs: Value,
-}
+#[serde(try_from = "BTreeMap<String, Json>")]
+struct Job(ProviderJob);
 
-type Job = Extended<ProviderJob, Optional>;
+impl TryFrom<BTreeMap<String, Json>> for Job {
+    type Error = serde_json::Error;
 
-fn full(job: Job) -> FullJob {
-    let mut added = ProviderJobAdded::default();
-    if job.added.runs.is_object() {
-        added.runs = serde_json::from_value(job.added.runs).ok();
+    fn try_from(mut members: BTreeMap<String, Json>) -> Result<Self, Self::Error> {
+        let runs = members
+            .remove("runs")
+            .filter(|runs| runs.text().starts_with('{'));
+        let mut job: ProviderJob = serde_json::from_str(&serde_json::to_string(&members)?)?;
+        job.runs = runs.and_then(|runs| runs.parse().ok());
+        Ok(Self(job))
     }
-    Extended::new(job.base, added)
 }
 
 #[derive(Deserialize)]
@@ -110,11 +111,11 @@ impl Http {
         })
     }
 
-    async fn list(&self) -> Result<Vec<FullJob>, String> {
+    async fn list(&self) -> Result<Vec<ProviderJob>, String> {
         let (mut jobs, mut query) = (Vec::new(), String::new());
         while jobs.len() <= JOBS_MAX {
             let page: Page = parsed(&self.send(Method::Get, &query, None, None).await?)?;
-            jobs.extend(page.items.into_iter().map(full));
+            jobs.extend(page.items.into_iter().map(|job| job.0));
             let Some(cursor) = page.next_cursor.filter(|cursor| !cursor.is_empty()) else {
                 break;
             };
@@ -129,7 +130,10 @@ impl Adapter for Http {
         "http/1"
     }
 
-    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
+    fn read<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
         Box::pin(async move {
             match name {
                 Some(name) => observed(
@@ -189,14 +193,14 @@ fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
     }
 }
 
-fn observed(name: &str, answer: &Response) -> Result<Vec<FullJob>, String> {
+fn observed(name: &str, answer: &Response) -> Result<Vec<ProviderJob>, String> {
     // A gateway without its service says 404 too, and a deletion would count as verified.
     let says_absent = |body: Value| body["absent"] == true;
     if answer.status == 404 && serde_json::from_slice(&answer.body).is_ok_and(says_absent) {
         return Ok(Vec::new());
     }
-    let job = full(parsed(answer)?);
-    if job.base.name != name {
+    let Job(job) = parsed(answer)?;
+    if job.name != name {
         return Err(format!(
             "the service's response does not follow the HTTP contract: the job's name is not {name}"
         ));
@@ -246,7 +250,7 @@ mod tests {
                 ..Response::default()
             };
             let job = observed("a", &answer).unwrap().remove(0);
-            assert_eq!(job.added.runs.map(|it| it.succeeded), succeeded, "{runs}");
+            assert_eq!(job.runs.map(|it| it.succeeded), succeeded, "{runs}");
         }
     }
 

@@ -26,7 +26,8 @@ use tokio::time::Instant;
 
 use punctual_client::worker::{Drain, Settings, Worker};
 use punctual_client::{Client, Error};
-use punctual_wire::{FullJob, Mutation, SendOutcome, SendResult, system};
+use punctual_wire::v1::ProviderJob;
+use punctual_wire::{Mutation, SendOutcome, SendResult, system};
 
 mod attempt;
 mod config;
@@ -46,7 +47,8 @@ trait Adapter: Send + Sync {
     fn version(&self) -> &'static str;
 
     /// The job of this name, if it is there; without a name, every job.
-    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>>;
+    fn read<'a>(&'a self, name: Option<&'a str>)
+    -> BoxFuture<'a, Result<Vec<ProviderJob>, String>>;
 
     fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult>;
 

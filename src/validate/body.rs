@@ -4,15 +4,12 @@
 //! the canonical form that idempotency compares. Callers: handlers, `api::idempotency`.
 //! Invariants: nothing here recurses deeper than [`DEPTH_MAX`]; raw values keep their text.
 
-mod schedule;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-pub use self::schedule::{ScheduleBody, ScheduleItem, ScheduleItems};
 use crate::issues::{At, Issues, escape};
 use crate::problem::{Code, Error};
 use crate::strict::{Notes, Strict};
@@ -52,42 +49,6 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
         unknown if unknown.is_empty() => Ok(value),
         unknown => Err(Error::fields(unknown)),
     }
-}
-
-/// Reads a body of a released type that has gained the member `name`, which goes into `A`. A body without that member is
-/// parsed only once.
-///
-/// # Errors
-/// As [`read`].
-pub fn read_extended<T: DeserializeOwned, A: DeserializeOwned + Default>(
-    bytes: &[u8],
-    name: &str,
-) -> Result<(T, A), Error> {
-    let error = match read(bytes) {
-        Ok(released) => return Ok((released, A::default())),
-        Err(error) => error,
-    };
-    let members = serde_json::from_slice::<MemberList<'_>>(bytes).map(|list| list.0);
-    let (added, released): (Vec<_>, Vec<_>) = members
-        .unwrap_or_default()
-        .into_iter()
-        .partition(|(key, _)| key == name);
-    if added.is_empty() {
-        return Err(error);
-    }
-    let object = |members: Vec<(String, &RawValue)>| {
-        let mut out = String::from("{");
-        for (key, value) in members {
-            out.extend((out.len() > 1).then_some(','));
-            push_name(&key, &mut out);
-            out.push_str(value.get());
-        }
-        out + "}"
-    };
-    Ok((
-        read(object(released).as_bytes())?,
-        read(object(added).as_bytes())?,
-    ))
 }
 
 /// Reads a body that may be left out; an empty one is `{}`.

@@ -15,7 +15,6 @@
     )
 )]
 
-pub mod additions;
 pub mod body;
 pub mod convert;
 pub mod deadline;

@@ -4,29 +4,37 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Instant;
+use crate::object::object;
 
-/// An entry in the audit log: one change that a user made, or that the server made for a user.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct AuditRecord {
-    /// When the change was made, by the cluster's clock.
-    pub at: Instant,
-    /// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
-    pub log_index: u64,
-    /// Who made the change: a token or user name, `anonymous`, or `leader` for the server itself.
-    pub actor: String,
-    /// What was done: object and verb, such as `schedule.pause`.
-    pub action: String,
-    /// The type of the object, which is the first part of `action`.
-    pub object: String,
-    /// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
-    pub tenant: Option<String>,
-    /// Name of the object.
-    pub id: String,
-    /// The reason that the user gave, or `null`.
-    pub reason: Option<String>,
-    /// Id of the request, for finding it in logs and audit records.
-    pub request_id: Option<String>,
+object! {
+    /// An entry in the audit log: one change that a user made, or that the server made for a user.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct AuditRecord {
+        /// When the change was made, by the cluster's clock.
+        pub at: Instant,
+        /// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
+        pub log_index: u64,
+        /// Who made the change: a token or user name, `anonymous`, or `leader` for the server itself.
+        pub actor: String,
+        /// What was done: object and verb, such as `schedule.pause`.
+        pub action: String,
+        /// The type of the object, which is the first part of `action`.
+        pub object: String,
+        /// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
+        pub tenant: Option<String>,
+        /// Name of the object.
+        pub id: String,
+        /// The reason that the user gave, or `null`.
+        pub reason: Option<String>,
+        /// Id of the request, for finding it in logs and audit records.
+        pub request_id: Option<String>,
+        /// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
+        pub filter: Option<String>,
+        /// The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads.
+        pub detail: Option<String>,
+    }
 }
 
 /// The audit records of one log entry, as a link of the hash chain.

@@ -1,11 +1,12 @@
 //! Batches: durable groups of executions with counters and follow-ups. Batch *requests*, which only carry many items at once,
-//! are in [`crate::KeyedBatch`].
+//! are in [`crate::v1::SubmitBatch`].
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{Instant, RunIf, Span, SubmitExecution};
 
 /// A request to create a batch. All fields are optional.
@@ -120,24 +121,26 @@ pub struct BatchMember {
     pub state: String,
 }
 
-/// A value of the worker label `host` that the cluster has seen.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Host {
-    /// The value of the label.
-    pub host: String,
-    /// Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
-    /// worker's labels and queues.
-    pub shared: bool,
-    /// The labels of the host's workers. Different values of one label are joined with commas.
-    pub labels: BTreeMap<String, String>,
-    /// The queues that its workers claim from; `*` means every queue.
-    pub queues: Vec<String>,
-    /// When a worker on the host was first seen.
-    pub first_seen_at: Option<Instant>,
-    /// When a worker on the host was last seen. Updated about once a minute.
-    pub last_seen_at: Option<Instant>,
-    /// When the host is forgotten unless it is seen again.
-    pub forget_at: Option<Instant>,
+object! {
+    /// A value of the worker label `host` that the cluster has seen.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Host {
+        /// The value of the label.
+        pub host: String,
+        /// Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
+        /// worker's labels and queues.
+        pub shared: bool,
+        /// The labels of the host's workers. Different values of one label are joined with commas.
+        pub labels: BTreeMap<String, String>,
+        /// The queues that its workers claim from; `*` means every queue.
+        pub queues: Vec<String>,
+        /// When a worker on the host was first seen.
+        pub first_seen_at: Option<Instant>,
+        /// When a worker on the host was last seen. Updated about once a minute.
+        pub last_seen_at: Option<Instant>,
+        /// When the host is forgotten unless it is seen again.
+        pub forget_at: Option<Instant>,
+    }
 }

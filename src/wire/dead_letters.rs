@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Instant, ItemStatus, Operation, OperationFilter};
+use crate::object::object;
+use crate::v1::Operation;
+use crate::{Instant, ItemStatus, OperationFilter};
 
 /// A tenant's dead letters with a similar error: the same error type and the same first line, ignoring numbers, ids and quoted
 /// text.
@@ -71,13 +73,16 @@ pub struct DeadLetterResult {
     pub result: ItemStatus,
 }
 
-/// Response body of `dead-letters:replay` and `:discard`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct DeadLetterResults {
-    /// One result for each id, in request order.
-    pub items: Vec<DeadLetterResult>,
-    /// The operation that was started for a filter.
-    pub operation: Option<Operation>,
+object! {
+    /// Response body of `dead-letters:replay` and `:discard`.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct DeadLetterResults {
+        /// One result for each id, in request order.
+        pub items: Vec<DeadLetterResult>,
+        /// The operation that was started for a filter.
+        pub operation: Option<Operation>,
+    }
 }
 
 /// A limit on the number of dead letters in a queue.

@@ -6,48 +6,93 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{
-    Attribution, BlockedBy, DriftClass, DriftKind, Instant, PlanField, ProviderInstance,
-    QuarantineCause, ResourceAction, StepKind, StepPurpose, StepStatus, SyncState,
+    Attribution, BlockedBy, CollectionSummary, DriftClass, DriftKind, Instant, PlanField,
+    ProviderInstance, QuarantineCause, ResourceAction, Severity, StepKind, StepPurpose, StepStatus,
+    SyncState, health_state,
 };
 
-/// Whether a resource matches its manifest, and what to do if not.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ResourceHealth {
-    /// The resource's kind and name, such as `Schedule/billing/close-day`.
-    pub resource: String,
-    /// The collection (named set of manifests) that manages the resource.
-    pub collection: String,
-    /// The provider (external scheduler) that the manifest names.
-    pub provider: String,
-    /// The desired version.
-    pub version: u64,
-    /// SHA-256 of the desired state.
-    pub spec_hash: String,
-    /// Who applied the desired version, and when.
-    pub updated: Attribution,
-    /// The overall sync state.
-    pub sync: SyncState,
-    /// What was last seen at the provider; `null` for this scheduler's own objects.
-    pub observed: Option<ReconciliationCheckpoint>,
-    /// Whether the job was read at its provider within the last three scan periods.
-    pub fresh: bool,
-    /// How the resource differs from its manifest.
-    pub drift: Option<Drift>,
-    /// The latest operation on the resource, such as an update, repair or move.
-    pub operation: Option<ResourceOperation>,
-    /// Why the resource is quarantined. No requests are sent for a quarantined resource.
-    pub quarantine: Option<QuarantineCause>,
-    /// If the resource is paused: the time until which Punctual does not write to it.
-    pub paused_until: Option<Instant>,
-    /// Number of automatic repairs in the last hour.
-    pub flaps: u64,
-    /// The action that an operator should take. `null` if none is needed.
-    pub action: Option<String>,
+object! {
+    /// Whether a resource matches its manifest, and what to do if not.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ResourceHealth {
+        /// The resource's kind and name, such as `Schedule/billing/close-day`.
+        pub resource: String,
+        /// The collection (named set of manifests) that manages the resource.
+        pub collection: String,
+        /// The provider (external scheduler) that the manifest names.
+        pub provider: String,
+        /// The desired version.
+        pub version: u64,
+        /// SHA-256 of the desired state.
+        pub spec_hash: String,
+        /// Who applied the desired version, and when.
+        pub updated: Attribution,
+        /// The overall sync state.
+        pub sync: SyncState,
+        /// What was last seen at the provider; `null` for this scheduler's own objects.
+        pub observed: Option<ReconciliationCheckpoint>,
+        /// Whether the job was read at its provider within the last three scan periods.
+        pub fresh: bool,
+        /// How the resource differs from its manifest.
+        pub drift: Option<Drift>,
+        /// The latest operation on the resource, such as an update, repair or move.
+        pub operation: Option<ResourceOperation>,
+        /// Why the resource is quarantined. No requests are sent for a quarantined resource.
+        pub quarantine: Option<QuarantineCause>,
+        /// If the resource is paused: the time until which Punctual does not write to it.
+        pub paused_until: Option<Instant>,
+        /// Number of automatic repairs in the last hour.
+        pub flaps: u64,
+        /// The action that an operator should take. `null` if none is needed.
+        pub action: Option<String>,
+        /// The resource's overall state. Only `in_sync` is healthy. It equals `sync`, unless the job matches its manifest and is
+        /// `failing`, `not_running` or `paused`.
+        pub health: String,
+        /// Why the job is `failing` or `not_running`. It includes the run's error if the token can read payloads.
+        pub run_problem: Option<String>,
+    }
 }
 
 impl ResourceHealth {
+    /// Classifies [`Self::state`].
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        let is_ignored = (self.drift.as_ref()).is_some_and(|it| it.class == DriftClass::Ignore);
+        let is_waiting = self.operation.as_ref().is_none_or(|it| {
+            // The new job of a move is already running during its last two steps.
+            let is_in_effect = matches!(
+                it.present_step(),
+                None | Some(StepKind::Soak | StepKind::DeleteSource)
+            );
+            it.next_at.is_some() || (is_in_effect && it.blocked.is_none())
+        });
+        match (self.state(), self.sync) {
+            (health_state::FAILING | health_state::NOT_RUNNING, _) => Severity::NotWorking,
+            (_, SyncState::InSync) => Severity::Fine,
+            (_, SyncState::Pending | SyncState::Deleting) if is_waiting => Severity::Fine,
+            (_, SyncState::Pending | SyncState::Deleting | SyncState::Unknown) => {
+                Severity::Updating
+            }
+            (_, SyncState::Drifted | SyncState::Missing | SyncState::Duplicate) if is_ignored => {
+                Severity::Fine
+            }
+            _ => Severity::OutOfSync,
+        }
+    }
+
+    /// The field `health`, or the sync state if the server is too old to send it.
+    #[must_use]
+    pub fn state(&self) -> &str {
+        match self.health.as_str() {
+            "" => self.sync.as_str(),
+            health => health,
+        }
+    }
+
     /// Since when it is not in sync, as far as that is known.
     #[must_use]
     pub fn since(&self) -> Option<Instant> {
@@ -204,26 +249,31 @@ pub struct SteerResource {
     pub reason: Option<String>,
 }
 
-/// Summary metrics of the resources that manifests manage.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ControlSummary {
-    /// Number of managed resources in each sync state. Every state is listed.
-    pub resources: BTreeMap<String, u64>,
-    /// Number of operations on external jobs whose next step is due.
-    pub backlog: u64,
-    /// How long the oldest due step of an operation has been waiting.
-    pub backlog_age_ms: u64,
-    /// Age of the oldest drift that is not ignored.
-    pub drift_age_ms: u64,
-    /// Age of the oldest request to a provider whose outcome is unknown.
-    pub unknown_age_ms: u64,
-    /// Plans that wait for approval.
-    pub awaiting_approval: u64,
-    /// Age of the oldest plan that is waiting for approval.
-    pub approval_age_ms: u64,
-    /// For each policy rule, the number of current operations and of plans from the last hour that it denies.
-    pub denials: BTreeMap<String, u64>,
-    /// All providers.
-    pub providers: Vec<ProviderInstance>,
+object! {
+    /// Summary metrics of the resources that manifests manage.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ControlSummary {
+        /// Number of managed resources in each sync state. Every state is listed.
+        pub resources: BTreeMap<String, u64>,
+        /// Number of operations on external jobs whose next step is due.
+        pub backlog: u64,
+        /// How long the oldest due step of an operation has been waiting.
+        pub backlog_age_ms: u64,
+        /// Age of the oldest drift that is not ignored.
+        pub drift_age_ms: u64,
+        /// Age of the oldest request to a provider whose outcome is unknown.
+        pub unknown_age_ms: u64,
+        /// Plans that wait for approval.
+        pub awaiting_approval: u64,
+        /// Age of the oldest plan that is waiting for approval.
+        pub approval_age_ms: u64,
+        /// For each policy rule, the number of current operations and of plans from the last hour that it denies.
+        pub denials: BTreeMap<String, u64>,
+        /// All providers.
+        pub providers: Vec<ProviderInstance>,
+        /// The counts of each collection, by its name.
+        pub collections: BTreeMap<String, CollectionSummary>,
+    }
 }

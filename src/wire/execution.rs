@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{
-    AttemptOutcome, CancelMode, Cause, ExecutionState, FinalReason, HttpCall, Instant, ItemStatus,
-    Json, Notify, OnConflict, Otherwise, PastPolicy, Preference, RetryPolicy, RunIf, Span,
-    Timeouts, View,
+    AttemptOutcome, CancelMode, Cause, ExecutionState, FinalReason, HttpCall, Instant, Json,
+    Notify, OnConflict, Otherwise, PastPolicy, Preference, RetryPolicy, RunIf, Span, Timeouts,
+    View,
 };
 
 /// A key that only one open execution of the tenant may hold.
@@ -94,141 +95,130 @@ pub struct SubmitExecution {
     pub view: Option<View>,
 }
 
-/// Request body of `executions:batch`: at most 1,000 independent submissions.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct SubmitBatch {
-    /// The submissions, at most 1,000.
-    pub items: Vec<SubmitExecution>,
-}
-
-/// The result of one submission in a batch.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct SubmitResult {
-    /// Id of the new execution, or of the existing one; `null` if rejected.
+object! {
+    /// One run of a job, including its retries.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
     #[serde(default)]
-    pub execution_id: Option<String>,
-    /// `created`, `existing`, `replaced`; `null` if rejected.
-    #[serde(default)]
-    pub outcome: Option<String>,
-    /// The item's HTTP status, and the error if it was rejected.
-    pub result: ItemStatus,
-}
-
-/// Response body of `executions:batch`; each submission has a result of its own.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct SubmitBatchResult {
-    /// One result for each submission, in request order.
-    pub items: Vec<SubmitResult>,
-}
-
-/// One run of a job, including its retries.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Execution {
-    /// Id, unique in the tenant.
-    pub execution_id: String,
-    /// The tenant that owns the execution.
-    pub tenant: String,
-    /// Name of the schedule that created the execution. `null` if it was submitted directly.
-    pub schedule_id: Option<String>,
-    /// Distinguishes the execution's schedule from an earlier schedule with the same name.
-    pub incarnation: Option<u64>,
-    /// The version (`generation`) of the schedule's definition from which the execution was created.
-    pub generation: Option<u64>,
-    /// Name of the handler that a worker must have.
-    pub kind: String,
-    /// Name of its queue.
-    pub queue: String,
-    /// Why the execution was created, such as a schedule's occurrence or a submission.
-    pub cause: Cause,
-    /// The job's input, which the worker receives. Omitted in the basic view.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload: Option<Json>,
-    /// Priority from 0 to 9. Higher priorities run first.
-    pub priority: u8,
-    /// Limits how many executions with the same key run together in the tenant.
-    pub concurrency_key: Option<String>,
-    /// Forbids a second open execution with the same key in the tenant.
-    pub unique_key: Option<String>,
-    /// Labels for filtering executions.
-    pub labels: BTreeMap<String, String>,
-    /// Labels that a worker must have to claim the execution.
-    pub requires: BTreeMap<String, String>,
-    /// Number of slots of the concurrency key that one lease uses. Default: 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_slots: Option<u32>,
-    /// Workers that get the first chance to claim the execution.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prefers: Option<Preference>,
-    /// How often and when a failed attempt is tried again.
-    pub retry: RetryPolicy,
-    /// Time limits for the execution.
-    pub timeouts: Timeouts,
-    /// Notifications to send when the execution finishes. Absent if there are none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub notify: Option<Notify>,
-    /// Executions that must end first.
-    pub after: Vec<String>,
-    /// How the executions in `after` must finish; `null` if there are none.
-    pub run_if: Option<RunIf>,
-    /// What happens to this execution if `run_if` is not met.
-    pub otherwise: Option<Otherwise>,
-    /// W3C trace context of the request that created the execution.
-    pub traceparent: Option<String>,
-    /// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
-    pub state: ExecutionState,
-    /// When the execution entered this state.
-    pub state_since: Option<Instant>,
-    /// A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives details.
-    pub waiting_for: Option<String>,
-    /// The scheduled time of this run, before jitter. `null` if it was submitted directly or triggered manually.
-    pub nominal_at: Option<Instant>,
-    /// When the first attempt is due.
-    pub due_at: Option<Instant>,
-    /// When the execution was created.
-    pub created_at: Option<Instant>,
-    /// When a worker first leased the execution.
-    pub started_at: Option<Instant>,
-    /// When the execution reached a final state.
-    pub finished_at: Option<Instant>,
-    /// Time from the due time to the first lease.
-    pub lateness_ms: Option<u64>,
-    /// When the next attempt may start, if the execution is waiting to be retried.
-    pub next_attempt_at: Option<Instant>,
-    /// Number of attempts used so far.
-    pub attempts_started: u32,
-    /// Number of leases that ended without a report or were revoked.
-    pub lease_losses: u32,
-    /// Number of leases that were released or not delivered. They do not count as attempts.
-    pub releases: u32,
-    /// Number of failures that did not count as attempts because a circuit breaker was engaged.
-    pub spared: u32,
-    /// Last progress that a worker reported, at most 16 KiB.
-    pub progress: Json,
-    /// What the worker returned, at most 64 KiB.
-    pub result: Json,
-    /// Whether the error, result or progress was truncated to its size limit.
-    pub truncated: bool,
-    /// Who requested the execution's cancellation, when and why.
-    pub cancel: Option<CancelRequested>,
-    /// Why the execution reached its final state.
-    #[schema(value_type = Option<FinalReason>)]
-    pub final_reason: Option<String>,
-    /// The dead letter that this execution replays.
-    pub replay_of: Option<String>,
-    /// The bulk operation that created this execution.
-    pub operation: Option<String>,
-    /// The execution that runs this dead letter again.
-    pub replayed_as: Option<String>,
-    /// Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request.
-    pub error_group: Option<String>,
-    /// The execution's ETag, an opaque value that changes when a user modifies the execution.
-    pub revision: String,
-    /// `basic`: the payload was left out; read it with `?view=full`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub view: Option<View>,
-    /// The first attempt and the most recent ones, oldest first. The last one may still be running.
-    pub attempts: Vec<Attempt>,
+    #[non_exhaustive]
+    pub struct Execution {
+        /// Id, unique in the tenant.
+        pub execution_id: String,
+        /// The tenant that owns the execution.
+        pub tenant: String,
+        /// Name of the schedule that created the execution. `null` if it was submitted directly.
+        pub schedule_id: Option<String>,
+        /// Distinguishes the execution's schedule from an earlier schedule with the same name.
+        pub incarnation: Option<u64>,
+        /// The version (`generation`) of the schedule's definition from which the execution was created.
+        pub generation: Option<u64>,
+        /// Name of the handler that a worker must have.
+        pub kind: String,
+        /// Name of its queue.
+        pub queue: String,
+        /// Why the execution was created, such as a schedule's occurrence or a submission.
+        pub cause: Cause,
+        /// The job's input, which the worker receives. Omitted in the basic view.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload: Option<Json>,
+        /// Priority from 0 to 9. Higher priorities run first.
+        pub priority: u8,
+        /// Limits how many executions with the same key run together in the tenant.
+        pub concurrency_key: Option<String>,
+        /// Forbids a second open execution with the same key in the tenant.
+        pub unique_key: Option<String>,
+        /// Labels for filtering executions.
+        pub labels: BTreeMap<String, String>,
+        /// Labels that a worker must have to claim the execution.
+        pub requires: BTreeMap<String, String>,
+        /// Number of slots of the concurrency key that one lease uses. Default: 1.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub key_slots: Option<u32>,
+        /// Workers that get the first chance to claim the execution.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub prefers: Option<Preference>,
+        /// How often and when a failed attempt is tried again.
+        pub retry: RetryPolicy,
+        /// Time limits for the execution.
+        pub timeouts: Timeouts,
+        /// Notifications to send when the execution finishes. Absent if there are none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub notify: Option<Notify>,
+        /// Executions that must end first.
+        pub after: Vec<String>,
+        /// How the executions in `after` must finish; `null` if there are none.
+        pub run_if: Option<RunIf>,
+        /// What happens to this execution if `run_if` is not met.
+        pub otherwise: Option<Otherwise>,
+        /// W3C trace context of the request that created the execution.
+        pub traceparent: Option<String>,
+        /// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
+        pub state: ExecutionState,
+        /// When the execution entered this state.
+        pub state_since: Option<Instant>,
+        /// A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives details.
+        pub waiting_for: Option<String>,
+        /// The scheduled time of this run, before jitter. `null` if it was submitted directly or triggered manually.
+        pub nominal_at: Option<Instant>,
+        /// When the first attempt is due.
+        pub due_at: Option<Instant>,
+        /// When the execution was created.
+        pub created_at: Option<Instant>,
+        /// When a worker first leased the execution.
+        pub started_at: Option<Instant>,
+        /// When the execution reached a final state.
+        pub finished_at: Option<Instant>,
+        /// Time from the due time to the first lease.
+        pub lateness_ms: Option<u64>,
+        /// When the next attempt may start, if the execution is waiting to be retried.
+        pub next_attempt_at: Option<Instant>,
+        /// Number of attempts used so far.
+        pub attempts_started: u32,
+        /// Number of leases that ended without a report or were revoked.
+        pub lease_losses: u32,
+        /// Number of leases that were released or not delivered. They do not count as attempts.
+        pub releases: u32,
+        /// Number of failures that did not count as attempts because a circuit breaker was engaged.
+        pub spared: u32,
+        /// Last progress that a worker reported, at most 16 KiB.
+        pub progress: Json,
+        /// What the worker returned, at most 64 KiB.
+        pub result: Json,
+        /// Whether the error, result or progress was truncated to its size limit.
+        pub truncated: bool,
+        /// Who requested the execution's cancellation, when and why.
+        pub cancel: Option<CancelRequested>,
+        /// Why the execution reached its final state.
+        #[schema(value_type = Option<FinalReason>)]
+        pub final_reason: Option<String>,
+        /// The dead letter that this execution replays.
+        pub replay_of: Option<String>,
+        /// The bulk operation that created this execution.
+        pub operation: Option<String>,
+        /// The execution that runs this dead letter again.
+        pub replayed_as: Option<String>,
+        /// Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request.
+        pub error_group: Option<String>,
+        /// The execution's ETag, an opaque value that changes when a user modifies the execution.
+        pub revision: String,
+        /// `basic`: the payload was left out; read it with `?view=full`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub view: Option<View>,
+        /// The first attempt and the most recent ones, oldest first. The last one may still be running.
+        pub attempts: Vec<Attempt>,
+        /// The batch that the execution is a member of.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub batch_id: Option<String>,
+        /// The host that the execution is for, in a run on every host.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub host: Option<String>,
+        /// `host` if the execution stands for a whole run on every host. No worker gets it. It ends with the batch that has the
+        /// same id.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub each: Option<String>,
+        /// The batch whose follow-up the execution is.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub follow_up_of: Option<String>,
+    }
 }
 
 /// One attempt to run an execution, under one lease.

@@ -1,27 +1,9 @@
-//! Additions to the control plane: rollout in waves, grants of tokens, bulk repairs and earlier operations.
+//! Rollout in waves, bulk repairs and earlier operations of managed resources.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{Instant, StepPurpose, StepStatus};
-
-/// Fields added to [`PolicyScope`](crate::PolicyScope).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct PolicyScopeAdded {
-    /// Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change).
-    pub operations: Option<Vec<StepPurpose>>,
-}
-
-/// Fields added to [`PolicyRules`](crate::PolicyRules).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct PolicyRulesAdded {
-    /// Applies a plan's changes at providers in waves, and stops the plan when too many fail.
-    pub waves: Option<PolicyWaves>,
-}
 
 /// A rollout in waves. Each wave starts when the providers have finished the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,20 +16,6 @@ pub struct PolicyWaves {
     pub size: Option<u32>,
     /// The plan stops when more changes than this have failed, or when every change in the first wave has failed. Default: 0.
     pub max_failures: Option<u32>,
-}
-
-/// Fields added to [`Token`](crate::Token) and [`CreateToken`](crate::CreateToken).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct TokenGrants {
-    /// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
-    /// `null` means none, or the parent's collections.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub collections: Option<Vec<String>>,
-    /// External providers that the token can use in those collections, in the same format.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub providers: Option<Vec<String>>,
 }
 
 /// Request body of `POST /v1/drift:fix`.

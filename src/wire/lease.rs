@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Cause, ExecutionState, FinalReason, Instant, Json, LostReason};
+use crate::object::object;
+use crate::{
+    Batch, Cause, ExecutionState, FinalReason, Instant, Json, LogItem, LostReason, ParentResult,
+};
 
 /// The fields that identify a lease.
 #[derive(
@@ -20,100 +23,124 @@ pub struct LeaseRef {
     pub fencing_token: u64,
 }
 
-/// A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Claim {
-    /// The worker's id, 1 to 200 characters. Use a new one each time the worker process starts.
-    #[schema(required)]
-    pub worker_id: String,
-    /// At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub request_id: Option<String>,
-    /// Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queues: Option<Vec<String>>,
-    /// Maximum number of leases to return, up to 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max: Option<u32>,
-    /// Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_bytes: Option<u64>,
-    /// How long to wait for work, at most 60,000. Keep it below a third of `lease_ms`, because a worker must count a lease's
-    /// duration from when it sent the claim.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub wait_ms: Option<u64>,
-    /// Length of each lease: 1 s to 24 h.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lease_ms: Option<u64>,
-    /// Maximum number of leases that the worker may hold in all; `null`: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub slots: Option<u32>,
-    /// Kinds that the worker has handlers for, at most 256; `null` means all.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kinds: Option<Vec<String>>,
-    /// The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and `*`
-    /// matches any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub labels: Option<BTreeMap<String, String>>,
-    /// Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the execution
-    /// is released without using an attempt. With `null`, no confirmation is needed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_confirmation_ms: Option<u64>,
-    /// Reports on earlier leases, at most 1,000. Applied first, in the same log entry.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub reports: Vec<ReportItem>,
+object! {
+    /// A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Claim {
+        /// The worker's id, 1 to 200 characters. Use a new one each time the worker process starts.
+        #[schema(required)]
+        pub worker_id: String,
+        /// At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub request_id: Option<String>,
+        /// Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub queues: Option<Vec<String>>,
+        /// Maximum number of leases to return, up to 1,000.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max: Option<u32>,
+        /// Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_bytes: Option<u64>,
+        /// How long to wait for work, at most 60,000. Keep it below a third of `lease_ms`, because a worker must count a lease's
+        /// duration from when it sent the claim.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub wait_ms: Option<u64>,
+        /// Length of each lease: 1 s to 24 h.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub lease_ms: Option<u64>,
+        /// Maximum number of leases that the worker may hold in all; `null`: no limit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub slots: Option<u32>,
+        /// Kinds that the worker has handlers for, at most 256; `null` means all.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub kinds: Option<Vec<String>>,
+        /// The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and `*`
+        /// matches any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub labels: Option<BTreeMap<String, String>>,
+        /// Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the execution
+        /// is released without using an attempt. With `null`, no confirmation is needed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub start_confirmation_ms: Option<u64>,
+        /// Reports on earlier leases, at most 1,000. Applied first, in the same log entry.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub reports: Vec<ReportItem>,
+        /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
+        /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub logs: Vec<LogItem>,
+    }
 }
 
-/// A granted lease, with the data that the worker needs to run the execution.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Lease {
-    /// Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease.
-    pub execution_id: String,
-    /// Number of the attempt, from 1.
-    pub attempt: u32,
-    /// A number that grows with each new lease. Pass it to the systems that the job writes to, so that they can reject an older
-    /// attempt.
-    pub fencing_token: u64,
-    /// Name of the schedule that created the execution. `null` if it was submitted directly.
-    pub schedule_id: Option<String>,
-    /// The version (`generation`) of the schedule's definition from which the execution was created.
-    pub generation: Option<u64>,
-    /// The tenant that owns the execution.
-    pub tenant: String,
-    /// The queue from which the execution was claimed.
-    pub queue: String,
-    /// The job kind, which names the handler to run.
-    pub kind: String,
-    /// Why the execution was created, such as a schedule's occurrence or a submission.
-    pub cause: Cause,
-    /// The job's input, as it was submitted; at most 256 KiB.
-    pub payload: Json,
-    /// Duration of the lease. Each renewal restarts this duration.
-    pub lease_ms: u64,
-    /// Time left on the lease when the response was created.
-    pub expires_in_ms: u64,
-    /// When the lease expires, on the cluster's clock.
-    pub lease_expires_at: Option<Instant>,
-    /// The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered manually.
-    pub nominal_at: Option<Instant>,
-    /// When the execution became due: the scheduled time plus jitter, or the time that the submission gave.
-    pub due_at: Option<Instant>,
-    /// Time from the due time to the first lease.
-    pub lateness_ms: u64,
-    /// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
-    pub deadline_at: Option<Instant>,
-    /// Total number of attempts that the retry policy allows.
-    pub max_attempts: u32,
-    /// The error of the previous attempt, or `null`.
-    pub previous_error: Json,
-    /// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
-    pub progress: Json,
-    /// Labels of the execution.
-    pub labels: BTreeMap<String, String>,
-    /// W3C trace context of the request that created the execution.
-    pub traceparent: Option<String>,
+object! {
+    /// A granted lease, with the data that the worker needs to run the execution.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Lease {
+        /// Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease.
+        pub execution_id: String,
+        /// Number of the attempt, from 1.
+        pub attempt: u32,
+        /// A number that grows with each new lease. Pass it to the systems that the job writes to, so that they can reject an older
+        /// attempt.
+        pub fencing_token: u64,
+        /// Name of the schedule that created the execution. `null` if it was submitted directly.
+        pub schedule_id: Option<String>,
+        /// The version (`generation`) of the schedule's definition from which the execution was created.
+        pub generation: Option<u64>,
+        /// The tenant that owns the execution.
+        pub tenant: String,
+        /// The queue from which the execution was claimed.
+        pub queue: String,
+        /// The job kind, which names the handler to run.
+        pub kind: String,
+        /// Why the execution was created, such as a schedule's occurrence or a submission.
+        pub cause: Cause,
+        /// The job's input, as it was submitted; at most 256 KiB.
+        pub payload: Json,
+        /// Duration of the lease. Each renewal restarts this duration.
+        pub lease_ms: u64,
+        /// Time left on the lease when the response was created.
+        pub expires_in_ms: u64,
+        /// When the lease expires, on the cluster's clock.
+        pub lease_expires_at: Option<Instant>,
+        /// The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered manually.
+        pub nominal_at: Option<Instant>,
+        /// When the execution became due: the scheduled time plus jitter, or the time that the submission gave.
+        pub due_at: Option<Instant>,
+        /// Time from the due time to the first lease.
+        pub lateness_ms: u64,
+        /// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
+        pub deadline_at: Option<Instant>,
+        /// Total number of attempts that the retry policy allows.
+        pub max_attempts: u32,
+        /// The error of the previous attempt, or `null`.
+        pub previous_error: Json,
+        /// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
+        pub progress: Json,
+        /// Labels of the execution.
+        pub labels: BTreeMap<String, String>,
+        /// W3C trace context of the request that created the execution.
+        pub traceparent: Option<String>,
+        /// The executions that this one ran after, with their results: the runs of its schedule's parents, or the executions in
+        /// its `after`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub parents: Vec<ParentResult>,
+        /// The batch that the execution is a member of. The job can add members by submitting with `?batch=ID&added_by=ITS_OWN_ID`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub batch_id: Option<String>,
+        /// The host that the execution is for, in a run on every host.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub host: Option<String>,
+        /// For a follow-up: its batch, as it is now.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<Batch>)]
+        pub batch: Option<Box<Batch>>,
+    }
 }
 
 impl Lease {
@@ -128,22 +155,28 @@ impl Lease {
     }
 }
 
-/// The response to a claim.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ClaimResult {
-    /// The granted leases; empty if no work became available in time.
-    pub leases: Vec<Lease>,
-    /// The results of the request's `reports`, in order.
-    pub reports: Vec<ReportResult>,
-    /// Whether this response repeats the leases of an earlier claim with the same `request_id`.
-    pub replayed: bool,
-    /// An operator is draining this worker: it should stop claiming, finish its work and sign off.
-    pub drain: bool,
-    /// How long to wait before the next claim.
-    pub poll_after_ms: u64,
-    /// The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock.
-    pub server_time: Option<Instant>,
+object! {
+    /// The response to a claim.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ClaimResult {
+        /// The granted leases; empty if no work became available in time.
+        pub leases: Vec<Lease>,
+        /// The results of the request's `reports`, in order.
+        pub reports: Vec<ReportResult>,
+        /// Whether this response repeats the leases of an earlier claim with the same `request_id`.
+        pub replayed: bool,
+        /// An operator is draining this worker: it should stop claiming, finish its work and sign off.
+        pub drain: bool,
+        /// How long to wait before the next claim.
+        pub poll_after_ms: u64,
+        /// The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock.
+        pub server_time: Option<Instant>,
+        /// Whether the cluster stores logs. It does once all nodes are upgraded.
+        // Keep this field last: workers of 0.2.0 parse a response twice unless it ends with it.
+        pub accepts_logs: bool,
+    }
 }
 
 /// Request body of `leases:renew`, which extends leases.
@@ -179,16 +212,23 @@ pub struct RenewItem {
     pub progress: Json,
 }
 
-/// Request body of `leases:complete`: work that is done.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct CompleteLeases {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The completed leases, at most 1,000; each has its own result.
-    #[schema(required)]
-    pub leases: Vec<CompleteItem>,
+object! {
+    /// Request body of `leases:complete`: work that is done.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct CompleteLeases {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The completed leases, at most 1,000; each has its own result.
+        #[schema(required)]
+        pub leases: Vec<CompleteItem>,
+        /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
+        /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub logs: Vec<LogItem>,
+    }
 }
 
 /// One lease whose work is done, with its result.
@@ -224,16 +264,23 @@ pub struct WorkerError {
     pub details: Json,
 }
 
-/// Request body of `leases:fail`: attempts that failed.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct FailLeases {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The failed leases, at most 1,000; each has its own result.
-    #[schema(required)]
-    pub leases: Vec<FailItem>,
+object! {
+    /// Request body of `leases:fail`: attempts that failed.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct FailLeases {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The failed leases, at most 1,000; each has its own result.
+        #[schema(required)]
+        pub leases: Vec<FailItem>,
+        /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
+        /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub logs: Vec<LogItem>,
+    }
 }
 
 /// One lease whose attempt failed, with its error.
@@ -260,16 +307,23 @@ pub struct FailItem {
     pub retry_in_ms: Option<u64>,
 }
 
-/// Request body of `leases:release`: work that is given back.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ReleaseLeases {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The leases to release, at most 1,000; each has its own result.
-    #[schema(required)]
-    pub leases: Vec<ReleaseItem>,
+object! {
+    /// Request body of `leases:release`: work that is given back.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ReleaseLeases {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The leases to release, at most 1,000; each has its own result.
+        #[schema(required)]
+        pub leases: Vec<ReleaseItem>,
+        /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
+        /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub logs: Vec<LogItem>,
+    }
 }
 
 /// One lease to release. It does not count as an attempt.
@@ -306,16 +360,23 @@ pub enum ReportAction {
     Release,
 }
 
-/// Request body of `leases:report`: completions, failures and releases in one request.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ReportLeases {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The outcomes of the leases, at most 1,000; each has its own result.
-    #[schema(required)]
-    pub leases: Vec<ReportItem>,
+object! {
+    /// Request body of `leases:report`: completions, failures and releases in one request.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ReportLeases {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The outcomes of the leases, at most 1,000; each has its own result.
+        #[schema(required)]
+        pub leases: Vec<ReportItem>,
+        /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
+        /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub logs: Vec<LogItem>,
+    }
 }
 
 /// The outcome of one lease. `action` determines which of the other fields are allowed.

@@ -12,13 +12,11 @@
 //! 4. States are enums. Reasons and outcomes are text, because their lists grow and a worker must read the answers of newer
 //!    servers; the document names those of its own version.
 //!
-//! ```
-//! use punctual_wire::{Rule, Schedule};
+//! Schedules, executions, leases and the other objects that gain fields are in [`v1`].
 //!
-//! let schedule = Schedule {
-//!     rule: Rule { cron: Some("0 9 * * MON-FRI".into()), ..Rule::default() },
-//!     ..Schedule::default()
-//! };
+//! ```
+//! let mut schedule = punctual_wire::v1::Schedule::default();
+//! schedule.rule.cron = Some("0 9 * * MON-FRI".into());
 //! let text = serde_json::to_string(&schedule)?;
 //! assert!(text.contains("0 9 * * MON-FRI"));
 //! # Ok::<(), serde_json::Error>(())
@@ -49,11 +47,11 @@ mod calendar;
 mod chain;
 mod channel;
 mod cluster;
+mod compat;
 mod dead_letters;
 mod drift;
 mod execution;
 mod explain;
-mod extended;
 mod feed;
 mod forecast;
 mod governance;
@@ -67,6 +65,7 @@ pub mod limits;
 mod logs;
 mod manifest_kinds;
 mod notify;
+mod object;
 mod operation;
 mod overview;
 mod page;
@@ -82,72 +81,56 @@ mod schedule;
 mod sso;
 mod tenant;
 mod token;
+pub mod v1;
 mod worker;
 
-pub use audit::{AuditLink, AuditRecord, LinkedRecord};
+pub use audit::{AuditLink, LinkedRecord};
 pub use backup::BackupStatus;
-pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
 pub use batches::{Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
-pub use chain::{
-    Chain, ChainedSchedule, ExecutionAdded, FullExecution, FullOccurrence, FullSchedule,
-    LeaseAdded, OccurrenceRecordAdded, ParentResult, ScheduleAdded,
-};
+pub use chain::{Chain, ChainedSchedule, ParentResult};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,
 };
+pub use compat::*;
 pub use dead_letters::{
     DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterLimit, DeadLetterResult,
-    DeadLetterResults,
 };
-pub use drift::{
-    ControlSummary, Drift, ReconciliationCheckpoint, ResourceHealth, ResourceOperation,
-    SteerResource,
-};
+pub use drift::{Drift, ReconciliationCheckpoint, ResourceOperation, SteerResource};
 pub use execution::{
-    Attempt, Cancel, CancelRequested, CancelResult, Cancelled, Execution, Replay, Reschedule,
-    RetryNow, SubmitBatch, SubmitBatchResult, SubmitExecution, SubmitResult, Unique,
+    Attempt, Cancel, CancelRequested, CancelResult, Cancelled, Replay, Reschedule, RetryNow,
+    SubmitExecution, Unique,
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
-pub use extended::{AuditRecordAdded, DeadLetterStats, Extended, QueueStatsAdded};
 pub use feed::{Feed, FeedEvent, FeedEvents};
 pub use forecast::{Forecast, ForecastSchedule};
-pub use governance::{
-    FixDrift, OperationRecord, PolicyRulesAdded, PolicyScopeAdded, PolicyWaves, TokenGrants,
-};
-pub use health::{
-    CollectionSummary, ControlSummaryAdded, FullHealth, FullJob, FullSummary, JobRuns, PlanHealth,
-    ProviderJobAdded, ResourceHealthAdded, Severity, health_state,
-};
+pub use governance::{FixDrift, OperationRecord, PolicyWaves};
+pub use health::{CollectionSummary, JobRuns, Severity, health_state};
 pub use http_call::{HttpCall, HttpPayload};
 pub use label_index::IndexedLabels;
 pub use lease::{
-    Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,
-    ReleaseItem, ReleaseLeases, RenewItem, RenewLeases, ReportAction, ReportItem, ReportLeases,
-    ReportResult, ReportResults, ReportStatus, RevokeItem, RevokeLeases, RevokeResult, WorkerError,
+    CompleteItem, FailItem, LeaseRef, ReleaseItem, RenewItem, RenewLeases, ReportAction,
+    ReportItem, ReportResult, ReportResults, ReportStatus, RevokeItem, RevokeLeases, RevokeResult,
+    WorkerError,
 };
-pub use logs::{
-    AppendLogs, AppendLogsResult, ClaimResultAdded, LogEntry, LogItem, LogItemResult, LogLimit,
-    LogPage, ReportLogs,
-};
+pub use logs::{AppendLogs, AppendLogsResult, LogEntry, LogItem, LogItemResult, LogLimit, LogPage};
 pub use notify::Notify;
+#[doc(hidden)]
+pub use object::{Fields, Object};
 pub use operation::{
-    Backfill, CreateOperation, Operation, OperationExecutions, OperationFilter, OperationObstacle,
-    OperationState, ScheduleChanges, SteerOperation,
+    CreateOperation, OperationExecutions, OperationFilter, OperationObstacle, OperationState,
+    ScheduleChanges, SteerOperation,
 };
 pub use overview::{Activity, Concern, ConcernObject, Overview, ScheduleDay, ScheduleDays};
 pub use page::{ItemStatus, Page, View};
 pub use plan::{
-    Attribution, ChildPlan, CreatePlan, CreateRollback, Manifest, Plan, PlanChange, PlanDecision,
+    Attribution, ChildPlan, CreatePlan, CreateRollback, Manifest, PlanChange, PlanDecision,
     PlanField, ResourceSpec,
 };
-pub use plan_policy::{
-    Approvers, ChangeWindow, PolicyFinding, PolicyRules, PolicyScope, PolicySpec, PolicyVersion,
-    TestPolicy, TestedPlan, TestedPlans,
-};
+pub use plan_policy::{Approvers, ChangeWindow, PolicyFinding, TestedPlan, TestedPlans};
 pub use policy::{
     BufferDrop, CatchUp, MisfirePolicy, OnCompleted, Overlap, OverlapPolicy, Paused, Rate,
     RetryPolicy, Timeouts,
@@ -158,8 +141,7 @@ pub use preview::{
 };
 pub use problem::{FieldError, Problem};
 pub use provider::{
-    Mutation, ProviderInstance, ProviderJob, ProviderSpec, ScanAnswer, ScanReport, SendResult,
-    StepAnswer, StepPayload, StepReport,
+    Mutation, ProviderInstance, ProviderSpec, ScanAnswer, SendResult, StepAnswer, StepPayload,
 };
 pub use punctual_base::system;
 // For the client, which reads token, secret and certificate files.
@@ -171,19 +153,18 @@ pub use punctual_base::vocabulary::{
     StepStatus, SyncState,
 };
 pub use queue::{
-    Backlog, KeyLimits, KindPause, Pause, Preference, Queue, QueueDefaults, QueueRetention,
-    QueueStats, QueueStatus, TenantStats, Throttle, ThrottleStatus,
+    Backlog, DeadLetterStats, KeyLimits, KindPause, Pause, Preference, Queue, QueueDefaults,
+    QueueRetention, QueueStatus, TenantStats, Throttle, ThrottleStatus,
 };
 pub use scalar::{Instant, Json, Span};
 pub use schedule::{
-    Generation, LastOutcome, NextOccurrence, OccurrenceKind, OccurrenceReason, OccurrenceRecord,
-    OpenCounts, PauseSchedule, ResumeResult, ResumeSchedule, Rule, Schedule, ScheduleBatch,
-    ScheduleBatchResult, ScheduleResult, ScheduleState, ScheduleStatus, Totals, TriggerResult,
-    TriggerSchedule, Warning,
+    LastOutcome, NextOccurrence, OccurrenceKind, OccurrenceReason, OpenCounts, PauseSchedule,
+    ResumeSchedule, Rule, ScheduleBatchResult, ScheduleResult, ScheduleState, Totals,
+    TriggerResult, TriggerSchedule, Warning,
 };
 pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};
-pub use token::{CreateToken, NewToken, RotateToken, Token};
+pub use token::RotateToken;
 pub use worker::{SignedOff, Worker};
 
 pub use punctual_base::vocabulary::{

@@ -87,30 +87,6 @@ pub struct LogItemResult {
     pub next_offset: u64,
 }
 
-/// The field added to claims and to complete, fail, release and report requests.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct ReportLogs {
-    /// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it exceeds
-    /// a rate limit. Send it only if the lease's claim returned `accepts_logs`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub logs: Vec<LogItem>,
-}
-
-/// Fields added to [`ClaimResult`](crate::ClaimResult).
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct ClaimResultAdded {
-    /// The added fields of each lease, in the order of [`ClaimResult::leases`](crate::ClaimResult::leases). Both are read from
-    /// the same JSON array.
-    #[serde(skip_serializing)]
-    pub leases: Vec<crate::LeaseAdded>,
-    /// Whether the cluster stores logs. It does once all nodes are upgraded.
-    pub accepts_logs: bool,
-}
-
 /// A page of an execution's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

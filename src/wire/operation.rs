@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{
     CancelMode, ExecutionState, Instant, OperationAction, Overlap, Paused, RetryPolicy, Span,
     Timeouts,
@@ -92,32 +93,47 @@ pub struct CreateOperation {
     pub set: Option<ScheduleChanges>,
 }
 
-/// Request body of `:backfill`: runs a schedule's past times, from `from` up to but not including `to`. Times that already ran run
-/// again, unless the request has `skip_succeeded=true`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Backfill {
-    /// Start of the range (inclusive).
-    pub from: Instant,
-    /// End of the range (exclusive). Must not be in the future.
-    pub to: Instant,
-    /// Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overlap: Option<Overlap>,
-    /// An optional human-readable reason, at most 1 KiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Maximum number of executions created in a second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rate: Option<u32>,
-    /// Time over which the operation ramps up to `rate`, at its start and after each resume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ramp: Option<Span>,
-    /// Number of executions to create first. The backfill continues when each of them has been attempted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub canary: Option<u32>,
-    /// The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_failed: Option<u32>,
+object! {
+    /// Request body of `:backfill`: runs a schedule's past times, from `from` up to but not including `to`. Times that already ran run
+    /// again, unless the request has `skip_succeeded=true`.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct Backfill {
+        /// Start of the range (inclusive).
+        pub from: Instant,
+        /// End of the range (exclusive). Must not be in the future.
+        pub to: Instant,
+        /// Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a time.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub overlap: Option<Overlap>,
+        /// An optional human-readable reason, at most 1 KiB.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+        /// Maximum number of executions created in a second.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub rate: Option<u32>,
+        /// Time over which the operation ramps up to `rate`, at its start and after each resume.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub ramp: Option<Span>,
+        /// Number of executions to create first. The backfill continues when each of them has been attempted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub canary: Option<u32>,
+        /// The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub max_failed: Option<u32>,
+    }
+}
+
+impl Backfill {
+    /// A backfill of this range, with default settings.
+    #[must_use]
+    pub fn new(from: Instant, to: Instant) -> Self {
+        Self {
+            from,
+            to,
+            ..Self::default()
+        }
+    }
 }
 
 /// Request body of `:pause`, `:resume` and `:abort` of an operation; optional.
@@ -167,61 +183,64 @@ pub struct OperationExecutions {
     pub failed: u64,
 }
 
-/// A bulk operation, with its progress.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Operation {
-    /// The operation's id. `null` in a dry run.
-    pub operation: Option<String>,
-    /// The tenant whose work is affected.
-    pub tenant: String,
-    /// The action that the operation performs.
-    pub action: OperationAction,
-    /// Selects the objects to act on.
-    pub filter: OperationFilter,
-    /// Start of a backfill's range (inclusive).
-    pub from: Option<Instant>,
-    /// End of a backfill's range (exclusive).
-    pub to: Option<Instant>,
-    /// Maximum number of items processed per second.
-    pub rate: u32,
-    /// Time over which the operation ramps up to `rate`; `null`: no ramp.
-    pub ramp: Option<Span>,
-    /// The settings that `update_schedules` changes.
-    pub set: Option<ScheduleChanges>,
-    /// Number of canary executions that the operation creates first.
-    pub canary: u32,
-    /// The operation pauses itself when more than this percentage of its executions fail their first attempt.
-    pub max_failed: u32,
-    /// The operation's state.
-    pub state: OperationState,
-    /// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
-    pub paused: Option<Paused>,
-    /// Who started the operation.
-    pub created_by: String,
-    /// The reason that the user gave.
-    pub reason: Option<String>,
-    /// When the operation was started.
-    pub created_at: Instant,
-    /// When the operation ended.
-    pub ended_at: Option<Instant>,
-    /// When a tenant deletion starts removing data. An abort before then loses nothing.
-    pub hold_until: Option<Instant>,
-    /// Number of items that matched at the start.
-    pub matched: u64,
-    /// Whether `matched` and `left` are lower bounds, because not all items were examined.
-    pub at_least: bool,
-    /// Number of items processed.
-    pub done: u64,
-    /// Number of items that could not be processed.
-    pub refused: u64,
-    /// Number of matched items that remain.
-    pub left: u64,
-    /// The error of the last item that could not be processed.
-    pub refusal: Option<OperationObstacle>,
-    /// Why the operation is waiting. It retries automatically.
-    pub waits_for: Option<OperationObstacle>,
-    /// Counts of the executions that the operation created.
-    pub executions: OperationExecutions,
-    /// In a dry run, the first matching items.
-    pub sample: Vec<String>,
+object! {
+    /// A bulk operation, with its progress.
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct Operation {
+        /// The operation's id. `null` in a dry run.
+        pub operation: Option<String>,
+        /// The tenant whose work is affected.
+        pub tenant: String,
+        /// The action that the operation performs.
+        pub action: OperationAction,
+        /// Selects the objects to act on.
+        pub filter: OperationFilter,
+        /// Start of a backfill's range (inclusive).
+        pub from: Option<Instant>,
+        /// End of a backfill's range (exclusive).
+        pub to: Option<Instant>,
+        /// Maximum number of items processed per second.
+        pub rate: u32,
+        /// Time over which the operation ramps up to `rate`; `null`: no ramp.
+        pub ramp: Option<Span>,
+        /// The settings that `update_schedules` changes.
+        pub set: Option<ScheduleChanges>,
+        /// Number of canary executions that the operation creates first.
+        pub canary: u32,
+        /// The operation pauses itself when more than this percentage of its executions fail their first attempt.
+        pub max_failed: u32,
+        /// The operation's state.
+        pub state: OperationState,
+        /// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
+        pub paused: Option<Paused>,
+        /// Who started the operation.
+        pub created_by: String,
+        /// The reason that the user gave.
+        pub reason: Option<String>,
+        /// When the operation was started.
+        pub created_at: Instant,
+        /// When the operation ended.
+        pub ended_at: Option<Instant>,
+        /// When a tenant deletion starts removing data. An abort before then loses nothing.
+        pub hold_until: Option<Instant>,
+        /// Number of items that matched at the start.
+        pub matched: u64,
+        /// Whether `matched` and `left` are lower bounds, because not all items were examined.
+        pub at_least: bool,
+        /// Number of items processed.
+        pub done: u64,
+        /// Number of items that could not be processed.
+        pub refused: u64,
+        /// Number of matched items that remain.
+        pub left: u64,
+        /// The error of the last item that could not be processed.
+        pub refusal: Option<OperationObstacle>,
+        /// Why the operation is waiting. It retries automatically.
+        pub waits_for: Option<OperationObstacle>,
+        /// Counts of the executions that the operation created.
+        pub executions: OperationExecutions,
+        /// In a dry run, the first matching items.
+        pub sample: Vec<String>,
+    }
 }

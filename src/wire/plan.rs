@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{
     ChangeAction, DriftClass, Instant, Json, PlanStatus, PolicyFinding, ResourceKind, Span,
 };
@@ -104,49 +105,56 @@ pub struct Attribution {
     pub reason: Option<String>,
 }
 
-/// A fixed list of the changes that make a collection match its manifests.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Plan {
-    /// The plan's id: the first 16 digits of its hash.
-    pub plan_id: String,
-    /// SHA-256 of the plan's changes.
-    pub plan_hash: String,
-    /// The collection that the plan changes.
-    pub collection: String,
-    /// The plan's status at its latest evaluation.
-    pub status: PlanStatus,
-    /// A sentence that explains the status and the next step.
-    pub detail: String,
-    /// Who first created the plan.
-    pub author: Attribution,
-    /// Where the manifests came from.
-    pub source_ref: Option<String>,
-    /// When the plan expires and can no longer be applied.
-    pub expires_at: Instant,
-    /// How long the resources that the plan prunes are kept before they are deleted.
-    pub hold: Span,
-    /// Number of changes for each action.
-    pub counts: BTreeMap<String, u32>,
-    /// Total number of changes.
-    pub change_count: u32,
-    /// Number of changes that have been applied.
-    pub applied_count: u32,
-    /// The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order.
-    pub children: Vec<ChildPlan>,
-    /// Version of the cluster's policies against which the plan was checked.
-    pub policy_version: u64,
-    /// Policy findings, most severe first.
-    pub findings: Vec<PolicyFinding>,
-    /// The latest approval of each approver.
-    pub approvals: Vec<Attribution>,
-    /// Who rejected the plan.
-    pub rejected: Option<Attribution>,
-    /// The first page of changes. Present only in the response that creates the plan.
-    pub changes: Vec<PlanChange>,
-    /// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off. Present only
-    /// in the response that creates the plan.
-    pub kept: Vec<String>,
+object! {
+    /// A fixed list of the changes that make a collection match its manifests.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Plan {
+        /// The plan's id: the first 16 digits of its hash.
+        pub plan_id: String,
+        /// SHA-256 of the plan's changes.
+        pub plan_hash: String,
+        /// The collection that the plan changes.
+        pub collection: String,
+        /// The plan's status at its latest evaluation.
+        pub status: PlanStatus,
+        /// A sentence that explains the status and the next step.
+        pub detail: String,
+        /// Who first created the plan.
+        pub author: Attribution,
+        /// Where the manifests came from.
+        pub source_ref: Option<String>,
+        /// When the plan expires and can no longer be applied.
+        pub expires_at: Instant,
+        /// How long the resources that the plan prunes are kept before they are deleted.
+        pub hold: Span,
+        /// Number of changes for each action.
+        pub counts: BTreeMap<String, u32>,
+        /// Total number of changes.
+        pub change_count: u32,
+        /// Number of changes that have been applied.
+        pub applied_count: u32,
+        /// The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order.
+        pub children: Vec<ChildPlan>,
+        /// Version of the cluster's policies against which the plan was checked.
+        pub policy_version: u64,
+        /// Policy findings, most severe first.
+        pub findings: Vec<PolicyFinding>,
+        /// The latest approval of each approver.
+        pub approvals: Vec<Attribution>,
+        /// Who rejected the plan.
+        pub rejected: Option<Attribution>,
+        /// The first page of changes. Present only in the response that creates the plan.
+        pub changes: Vec<PlanChange>,
+        /// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off. Present only
+        /// in the response that creates the plan.
+        pub kept: Vec<String>,
+        /// For a plan whose `status` is `succeeded`, the state of the resources that it was the last to change: `healthy`,
+        /// `pending` (providers are still being updated), `partial` (some are not healthy) or `failed` (none is healthy).
+        /// `null` for other plans, and if later plans have changed all of its resources.
+        pub outcome: Option<String>,
+    }
 }
 
 /// Up to 1,000 changes of a larger plan.

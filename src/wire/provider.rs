@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Brake, BrakeState, Instant, Json, LeaseRef, ProviderType, Rate, SendOutcome, Span};
+use crate::object::object;
+use crate::{
+    Brake, BrakeState, Instant, JobRuns, Json, LeaseRef, ProviderType, Rate, SendOutcome, Span,
+};
 
 /// The `spec` of a manifest of kind `Provider`. Addresses and credentials are in the worker's configuration, under the same name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -74,30 +77,37 @@ pub struct ProviderInstance {
     pub action: Option<String>,
 }
 
-/// A job as it currently exists at a provider.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ProviderJob {
-    /// The job's name at the provider.
-    #[schema(required)]
-    pub name: String,
-    /// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read payloads.
-    pub spec: Json,
-    /// Whether the job is enabled.
-    #[schema(required)]
-    pub enabled: bool,
-    /// The `owner` value of the last write to the job. `null` if the job has none.
-    pub owner: Option<String>,
-    /// The `fence` value of the last write to the job. `null` if the provider has stored none.
-    pub fence: Option<u64>,
-    /// Why the provider will not run the job, if that is the case.
-    pub problem: Option<String>,
-    /// Whether another job at the provider has the same name.
-    pub duplicate: Option<bool>,
-    /// When the last write to the job took effect, by the provider's clock.
-    pub changed_at: Option<Instant>,
-    /// When its latest run began, by the provider's clock; `null`: it has none, or no history is kept.
-    pub last_run_at: Option<Instant>,
+object! {
+    /// A job as it currently exists at a provider.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ProviderJob {
+        /// The job's name at the provider.
+        #[schema(required)]
+        pub name: String,
+        /// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read payloads.
+        pub spec: Json,
+        /// Whether the job is enabled.
+        #[schema(required)]
+        pub enabled: bool,
+        /// The `owner` value of the last write to the job. `null` if the job has none.
+        pub owner: Option<String>,
+        /// The `fence` value of the last write to the job. `null` if the provider has stored none.
+        pub fence: Option<u64>,
+        /// Why the provider will not run the job, if that is the case.
+        pub problem: Option<String>,
+        /// Whether another job at the provider has the same name.
+        pub duplicate: Option<bool>,
+        /// When the last write to the job took effect, by the provider's clock.
+        pub changed_at: Option<Instant>,
+        /// When its latest run began, by the provider's clock; `null`: it has none, or no history is kept.
+        pub last_run_at: Option<Instant>,
+        /// The job's run history. Send `{}` if the job has not run yet, and `null` if the provider keeps no history. Always `null`
+        /// in responses.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub runs: Option<JobRuns>,
+    }
 }
 
 /// The payload of an execution of kind `sys.step`.
@@ -110,26 +120,29 @@ pub struct StepPayload {
     pub name: String,
 }
 
-/// A provider worker's report on one job that it has just read. Give exactly one of `job`, `absent` and `error`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct StepReport {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The lease of the step.
-    #[schema(required)]
-    pub lease: LeaseRef,
-    /// The job, if it exists at the provider.
-    pub job: Option<ProviderJob>,
-    /// The provider says that there is no such job.
-    pub absent: Option<bool>,
-    /// Why the job could not be read.
-    pub error: Option<String>,
-    /// In the second report: the outcome of the request that preceded this observation.
-    pub sent: Option<SendResult>,
-    /// Name and version of the adapter.
-    pub adapter_version: Option<String>,
+object! {
+    /// A provider worker's report on one job that it has just read. Give exactly one of `job`, `absent` and `error`.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct StepReport {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The lease of the step.
+        #[schema(required)]
+        pub lease: LeaseRef,
+        /// The job, if it exists at the provider.
+        pub job: Option<ProviderJob>,
+        /// The provider says that there is no such job.
+        pub absent: Option<bool>,
+        /// Why the job could not be read.
+        pub error: Option<String>,
+        /// In the second report: the outcome of the request that preceded this observation.
+        pub sent: Option<SendResult>,
+        /// Name and version of the adapter.
+        pub adapter_version: Option<String>,
+    }
 }
 
 /// The outcome of one request to a provider.
@@ -180,20 +193,23 @@ pub struct Mutation {
     pub deadline_ms: u64,
 }
 
-/// The result of an execution of kind `sys.scan`: exactly one of `jobs` and `error`. It ends the lease.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ScanReport {
-    /// Id of the worker, as in its claims.
-    #[schema(required)]
-    pub worker_id: String,
-    /// The lease of the scan.
-    #[schema(required)]
-    pub lease: LeaseRef,
-    /// Every job of the provider, from all pages.
-    pub jobs: Option<Vec<ProviderJob>>,
-    /// Why the provider's jobs could not all be listed.
-    pub error: Option<String>,
+object! {
+    /// The result of an execution of kind `sys.scan`: exactly one of `jobs` and `error`. It ends the lease.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ScanReport {
+        /// Id of the worker, as in its claims.
+        #[schema(required)]
+        pub worker_id: String,
+        /// The lease of the scan.
+        #[schema(required)]
+        pub lease: LeaseRef,
+        /// Every job of the provider, from all pages.
+        pub jobs: Option<Vec<ProviderJob>>,
+        /// Why the provider's jobs could not all be listed.
+        pub error: Option<String>,
+    }
 }
 
 /// The server's evaluation of a scan.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{Instant, Paused, QueueOrder, Rate, RetryPolicy, Span, Timeouts};
 
 /// Minimum time to keep finished executions; `null` means the cluster's default. A duration is rounded up to 1 h, 6 h, 1 d, 3 d,
@@ -98,20 +99,40 @@ pub struct Backlog {
     pub backing_off: u64,
 }
 
-/// Response body of `…/stats`: the size and age of a queue's backlog.
+object! {
+    /// Response body of `…/stats`: the size and age of a queue's backlog.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct QueueStats {
+        /// Name of the queue.
+        pub queue: String,
+        /// Open executions of all tenants.
+        pub backlog: Backlog,
+        /// Due time of the ready execution that has waited longest.
+        pub oldest_due_at: Option<Instant>,
+        /// How long the oldest ready execution has been waiting.
+        pub oldest_wait_ms: Option<u64>,
+        /// Tenants with open executions, at most 1,000 by name.
+        pub tenants: Vec<TenantStats>,
+        /// The queue's dead letter limit, and how many dead letters the server removed.
+        pub dead_letters: DeadLetterStats,
+    }
+}
+
+/// A queue's dead letter limit, and how many dead letters of all tenants the server removed from the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-pub struct QueueStats {
-    /// Name of the queue.
-    pub queue: String,
-    /// Open executions of all tenants.
-    pub backlog: Backlog,
-    /// Due time of the ready execution that has waited longest.
-    pub oldest_due_at: Option<Instant>,
-    /// How long the oldest ready execution has been waiting.
-    pub oldest_wait_ms: Option<u64>,
-    /// Tenants with open executions, at most 1,000 by name.
-    pub tenants: Vec<TenantStats>,
+#[non_exhaustive]
+pub struct DeadLetterStats {
+    /// Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit.
+    pub max: Option<u64>,
+    /// Dead letters removed because their retention ended.
+    pub expired: u64,
+    /// Dead letters removed because of `max`.
+    pub dropped: u64,
+    /// When the server last removed one for either reason.
+    pub last_removed_at: Option<Instant>,
 }
 
 /// A tenant's share of a queue.

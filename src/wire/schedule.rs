@@ -5,80 +5,100 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{
     CatchUp, Cause, DayMatch, Dialect, DstGap, DstOverlap, ExecutionState, FinalReason, HttpCall,
     Instant, ItemStatus, Json, MisfirePolicy, Notify, OnCompleted, Overlap, OverlapPolicy,
-    PastPolicy, Paused, Preference, RetryPolicy, Roll, SkipReason, Span, Timeouts, View,
+    PastPolicy, Paused, Preference, RetryPolicy, Roll, RunIf, SkipReason, Span, Timeouts, View,
 };
 
-/// A rule that creates executions. Only `rule` is required in a request. Fields that the server sets (`status`, `incarnation`,
-/// `generation`) are ignored in requests, and `revision` is checked if present.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Schedule {
-    /// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is omitted.
-    pub schedule_id: Option<String>,
-    /// The tenant that owns the schedule. In a request, it must match the tenant in the path.
-    pub tenant: Option<String>,
-    /// Free text, at most 1 KiB.
-    pub description: Option<String>,
-    /// Name of the handler that a worker must have; default: the schedule's id.
-    pub kind: Option<String>,
-    /// The queue for the schedule's executions. A queue is created on first use.
-    pub queue: Option<String>,
-    /// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload: Option<Json>,
-    /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub http: Option<HttpCall>,
-    /// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
-    pub priority: Option<u8>,
-    /// Limits how many executions with the same key run together in the tenant.
-    pub concurrency_key: Option<String>,
-    /// Labels for filtering the schedule and its executions, at most 32.
-    pub labels: Option<BTreeMap<String, String>>,
-    /// Labels that a worker must have to claim the schedule's executions, at most 32.
-    pub requires: Option<BTreeMap<String, String>>,
-    /// Number of slots of the concurrency key that one lease uses. Default: 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_slots: Option<u32>,
-    /// Workers that get its executions first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prefers: Option<Preference>,
-    /// When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`.
-    #[schema(required)]
-    pub rule: Rule,
-    /// What to do with occurrences that are late, after an outage for example.
-    pub misfire: Option<MisfirePolicy>,
-    /// What to do when an occurrence comes while an execution is open.
-    pub overlap: Option<OverlapPolicy>,
-    /// What to do with a one-time instant in the past.
-    pub past: Option<PastPolicy>,
-    /// What happens to the schedule once it will never fire again.
-    pub on_completed: Option<OnCompleted>,
-    /// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
-    pub pause_after_failures: Option<u32>,
-    /// How often and when a failed attempt of its executions is tried again.
-    pub retry: Option<RetryPolicy>,
-    /// Time limits for the schedule's executions.
-    pub timeouts: Option<Timeouts>,
-    /// Notifications about the schedule and its executions. None if empty or omitted.
-    pub notify: Option<Notify>,
-    /// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
-    #[schema(read_only)]
-    pub incarnation: Option<u64>,
-    /// Version of the definition, from 1. Set by the server.
-    #[schema(read_only)]
-    pub generation: Option<u64>,
-    /// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
-    pub revision: Option<String>,
-    /// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub view: Option<View>,
-    /// Current status, set by the server and ignored in requests.
-    #[schema(read_only)]
-    pub status: Option<ScheduleStatus>,
+object! {
+    /// A rule that creates executions. Only `rule` is required in a request. Fields that the server sets (`status`, `incarnation`,
+    /// `generation`) are ignored in requests, and `revision` is checked if present.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Schedule {
+        /// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is omitted.
+        pub schedule_id: Option<String>,
+        /// The tenant that owns the schedule. In a request, it must match the tenant in the path.
+        pub tenant: Option<String>,
+        /// Free text, at most 1 KiB.
+        pub description: Option<String>,
+        /// Name of the handler that a worker must have; default: the schedule's id.
+        pub kind: Option<String>,
+        /// The queue for the schedule's executions. A queue is created on first use.
+        pub queue: Option<String>,
+        /// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload: Option<Json>,
+        /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub http: Option<HttpCall>,
+        /// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
+        pub priority: Option<u8>,
+        /// Limits how many executions with the same key run together in the tenant.
+        pub concurrency_key: Option<String>,
+        /// Labels for filtering the schedule and its executions, at most 32.
+        pub labels: Option<BTreeMap<String, String>>,
+        /// Labels that a worker must have to claim the schedule's executions, at most 32.
+        pub requires: Option<BTreeMap<String, String>>,
+        /// Number of slots of the concurrency key that one lease uses. Default: 1.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub key_slots: Option<u32>,
+        /// Workers that get its executions first.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub prefers: Option<Preference>,
+        /// When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`.
+        #[schema(required)]
+        pub rule: Rule,
+        /// What to do with occurrences that are late, after an outage for example.
+        pub misfire: Option<MisfirePolicy>,
+        /// What to do when an occurrence comes while an execution is open.
+        pub overlap: Option<OverlapPolicy>,
+        /// What to do with a one-time instant in the past.
+        pub past: Option<PastPolicy>,
+        /// What happens to the schedule once it will never fire again.
+        pub on_completed: Option<OnCompleted>,
+        /// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
+        pub pause_after_failures: Option<u32>,
+        /// How often and when a failed attempt of its executions is tried again.
+        pub retry: Option<RetryPolicy>,
+        /// Time limits for the schedule's executions.
+        pub timeouts: Option<Timeouts>,
+        /// Notifications about the schedule and its executions. None if empty or omitted.
+        pub notify: Option<Notify>,
+        /// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
+        #[schema(read_only)]
+        pub incarnation: Option<u64>,
+        /// Version of the definition, from 1. Set by the server.
+        #[schema(read_only)]
+        pub generation: Option<u64>,
+        /// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
+        pub revision: Option<String>,
+        /// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub view: Option<View>,
+        /// Current status, set by the server and ignored in requests.
+        #[schema(read_only)]
+        pub status: Option<ScheduleStatus>,
+        /// Runs the schedule after these schedules of the same tenant (its parents), once for each nominal time that they share.
+        /// `rule` must then be empty.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub after_schedules: Option<Vec<String>>,
+        /// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub run_if: Option<RunIf>,
+        /// `host`: each run is a batch with one execution for every known host that has a matching worker.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub each: Option<String>,
+        /// With `each`: the maximum number of hosts that run at the same time. Default: no limit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_parallel: Option<u32>,
+        /// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_failures: Option<u32>,
+    }
 }
 
 /// When a schedule fires: exactly one of `at`, `cron`, `every`, `after_end`, `rrule`, `iso8601`.
@@ -169,39 +189,42 @@ pub enum ScheduleState {
     Completed,
 }
 
-/// The current status of a schedule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ScheduleStatus {
-    /// Whether the schedule is active, paused or completed.
-    pub state: ScheduleState,
-    /// Who paused it, when and why. `null` if it is not paused.
-    pub paused: Option<Paused>,
-    /// When the schedule was completed.
-    pub completed_at: Option<Instant>,
-    /// The next occurrence; `null`: none is planned.
-    pub next: Option<NextOccurrence>,
-    /// The outcome of the most recently finished execution.
-    pub last: Option<LastOutcome>,
-    /// The last ten outcomes, newest first.
-    pub recent: Vec<LastOutcome>,
-    /// Open executions by state.
-    pub open: OpenCounts,
-    /// Counts of finished executions and skipped runs since the schedule was created.
-    pub totals: Totals,
-    /// Executions that the rule created.
-    pub created_count: u64,
-    /// Number of executions that failed permanently since the last success.
-    pub failures_in_row: u32,
-    /// When the schedule was created.
-    pub created_at: Option<Instant>,
-    /// Last change of the definition.
-    pub updated_at: Option<Instant>,
-    /// Warnings about behaviour of the rule that may be unexpected.
-    pub warnings: Vec<Warning>,
-    /// The next five occurrences. Present only in the response to a dry run.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub upcoming: Vec<NextOccurrence>,
+object! {
+    /// The current status of a schedule.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ScheduleStatus {
+        /// Whether the schedule is active, paused or completed.
+        pub state: ScheduleState,
+        /// Who paused it, when and why. `null` if it is not paused.
+        pub paused: Option<Paused>,
+        /// When the schedule was completed.
+        pub completed_at: Option<Instant>,
+        /// The next occurrence; `null`: none is planned.
+        pub next: Option<NextOccurrence>,
+        /// The outcome of the most recently finished execution.
+        pub last: Option<LastOutcome>,
+        /// The last ten outcomes, newest first.
+        pub recent: Vec<LastOutcome>,
+        /// Open executions by state.
+        pub open: OpenCounts,
+        /// Counts of finished executions and skipped runs since the schedule was created.
+        pub totals: Totals,
+        /// Executions that the rule created.
+        pub created_count: u64,
+        /// Number of executions that failed permanently since the last success.
+        pub failures_in_row: u32,
+        /// When the schedule was created.
+        pub created_at: Option<Instant>,
+        /// Last change of the definition.
+        pub updated_at: Option<Instant>,
+        /// Warnings about behaviour of the rule that may be unexpected.
+        pub warnings: Vec<Warning>,
+        /// The next five occurrences. Present only in the response to a dry run.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub upcoming: Vec<NextOccurrence>,
+    }
 }
 
 /// An occurrence that is planned, and when it is due.
@@ -297,16 +320,19 @@ pub struct ResumeSchedule {
     pub catch_up_max: Option<u32>,
 }
 
-/// Response body of `:resume`: what happened to the occurrences during the pause.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct ResumeResult {
-    /// The schedule as it is now.
-    pub schedule: Schedule,
-    /// Number of executions created for runs that were missed during the pause. A dry run returns the number that it would
-    /// create.
-    pub caught_up: u64,
-    /// Number of scheduled times during the pause that were recorded as skipped.
-    pub skipped: u64,
+object! {
+    /// Response body of `:resume`: what happened to the occurrences during the pause.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct ResumeResult {
+        /// The schedule as it is now.
+        pub schedule: Schedule,
+        /// Number of executions created for runs that were missed during the pause. A dry run returns the number that it would
+        /// create.
+        pub caught_up: u64,
+        /// Number of scheduled times during the pause that were recorded as skipped.
+        pub skipped: u64,
+    }
 }
 
 /// Request body of `:trigger`; optional.
@@ -337,11 +363,14 @@ pub struct TriggerResult {
     pub execution_id: Option<String>,
 }
 
-/// Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a `schedule_id`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct ScheduleBatch {
-    /// The schedules, at most 1,000.
-    pub items: Vec<Schedule>,
+object! {
+    /// Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a `schedule_id`.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct ScheduleBatch {
+        /// The schedules, at most 1,000.
+        pub items: Vec<Schedule>,
+    }
 }
 
 /// The result for one schedule in a batch.
@@ -367,20 +396,23 @@ pub struct ScheduleBatchResult {
     pub items: Vec<ScheduleResult>,
 }
 
-/// The current or an earlier version of a schedule's definition.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Generation {
-    /// The version number, from 1.
-    pub generation: u64,
-    /// Whether this is the current definition.
-    pub current: bool,
-    /// When this definition took effect.
-    pub since: Option<Instant>,
-    /// The schedule's last revision with this definition.
-    pub revision: String,
-    /// The definition, without `status` and `revision`. Send it in a `PUT` to restore it.
-    pub schedule: Schedule,
+object! {
+    /// The current or an earlier version of a schedule's definition.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Generation {
+        /// The version number, from 1.
+        pub generation: u64,
+        /// Whether this is the current definition.
+        pub current: bool,
+        /// When this definition took effect.
+        pub since: Option<Instant>,
+        /// The schedule's last revision with this definition.
+        pub revision: String,
+        /// The definition, without `status` and `revision`. Send it in a `PUT` to restore it.
+        pub schedule: Schedule,
+    }
 }
 
 /// Whether an occurrence created an execution or was skipped.
@@ -404,37 +436,47 @@ pub enum OccurrenceReason {
     Skipped(SkipReason),
 }
 
-/// One record in a schedule's history: an execution, or consecutive occurrences that were skipped for the same reason.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct OccurrenceRecord {
-    /// Whether the record is an execution or a skip.
-    pub kind: OccurrenceKind,
-    /// The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually.
-    pub nominal_at: Option<Instant>,
-    /// The last of several consecutive skipped times.
-    pub to: Option<Instant>,
-    /// Number of scheduled times that the record covers.
-    pub count: u64,
-    /// Whether the real number may be higher than `count`.
-    pub at_least: bool,
-    /// Distinguishes the schedule from an earlier schedule with the same name.
-    pub incarnation: Option<u64>,
-    /// Why its execution was created; `triggered`: by hand.
-    pub cause: Option<Cause>,
-    /// When the run was triggered manually.
-    pub triggered_at: Option<Instant>,
-    /// Id of its execution; `null`: it did not run.
-    pub execution_id: Option<String>,
-    /// State of the execution.
-    pub state: Option<ExecutionState>,
-    /// Why the time was skipped, or why its execution finished. `null` while the execution is open.
-    #[schema(value_type = Option<OccurrenceReason>)]
-    pub reason: Option<String>,
-    /// For `overlap`: the open execution that caused the skip.
-    pub blocker: Option<String>,
-    /// For `dst_gap`: the first local time that did not exist.
-    pub local: Option<String>,
-    /// The last local time that did not exist, if there were several.
-    pub local_last: Option<String>,
+object! {
+    /// One record in a schedule's history: an execution, or consecutive occurrences that were skipped for the same reason.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct OccurrenceRecord {
+        /// Whether the record is an execution or a skip.
+        pub kind: OccurrenceKind,
+        /// The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually.
+        pub nominal_at: Option<Instant>,
+        /// The last of several consecutive skipped times.
+        pub to: Option<Instant>,
+        /// Number of scheduled times that the record covers.
+        pub count: u64,
+        /// Whether the real number may be higher than `count`.
+        pub at_least: bool,
+        /// Distinguishes the schedule from an earlier schedule with the same name.
+        pub incarnation: Option<u64>,
+        /// Why its execution was created; `triggered`: by hand.
+        pub cause: Option<Cause>,
+        /// When the run was triggered manually.
+        pub triggered_at: Option<Instant>,
+        /// Id of its execution; `null`: it did not run.
+        pub execution_id: Option<String>,
+        /// State of the execution.
+        pub state: Option<ExecutionState>,
+        /// Why the time was skipped, or why its execution finished. `null` while the execution is open.
+        #[schema(value_type = Option<OccurrenceReason>)]
+        pub reason: Option<String>,
+        /// For `overlap`: the open execution that caused the skip.
+        pub blocker: Option<String>,
+        /// For `dst_gap`: the first local time that did not exist.
+        pub local: Option<String>,
+        /// The last local time that did not exist, if there were several.
+        pub local_last: Option<String>,
+        /// Why a chained schedule did not run: `parent_failed`, `parent_not_failed`, `parent_skipped` or `parent_missing`. If
+        /// present, show it instead of `reason`, which is then `superseded`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub parent_reason: Option<String>,
+        /// The parent schedule that caused the skip.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub parent: Option<String>,
+    }
 }

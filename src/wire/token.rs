@@ -3,49 +3,70 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{Instant, Role, Span};
 
-/// An API token, without its secret.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Token {
-    /// The token's name, which identifies its holder in the audit log.
-    pub token: String,
-    /// The token's roles.
-    pub roles: Vec<Role>,
-    /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all.
-    pub tenants: Option<Vec<String>>,
-    /// Queues that the token can access, in the same format as `tenants`; `null` means all.
-    pub queues: Option<Vec<String>>,
-    /// Whether the token can read payloads, results, progress and errors.
-    pub payloads: bool,
-    /// The token that this one was derived from. This token ends when its parent does.
-    pub parent: Option<String>,
-    /// When it was created.
-    pub created_at: Option<Instant>,
-    /// When the token expires. `null` if it does not.
-    pub expires_at: Option<Instant>,
-    /// When the token was last used, to the hour. `null` if it was never used.
-    pub last_used_at: Option<Instant>,
+object! {
+    /// An API token, without its secret.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Token {
+        /// The token's name, which identifies its holder in the audit log.
+        pub token: String,
+        /// The token's roles.
+        pub roles: Vec<Role>,
+        /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all.
+        pub tenants: Option<Vec<String>>,
+        /// Queues that the token can access, in the same format as `tenants`; `null` means all.
+        pub queues: Option<Vec<String>>,
+        /// Whether the token can read payloads, results, progress and errors.
+        pub payloads: bool,
+        /// The token that this one was derived from. This token ends when its parent does.
+        pub parent: Option<String>,
+        /// When it was created.
+        pub created_at: Option<Instant>,
+        /// When the token expires. `null` if it does not.
+        pub expires_at: Option<Instant>,
+        /// When the token was last used, to the hour. `null` if it was never used.
+        pub last_used_at: Option<Instant>,
+        /// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
+        /// `null` means none, or the parent's collections.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub collections: Option<Vec<String>>,
+        /// External providers that the token can use in those collections, in the same format.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub providers: Option<Vec<String>>,
+    }
 }
 
-/// Request body of `POST /v1/tokens` and of `:mint`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct CreateToken {
-    /// The token's name. Optional for `:mint`, which generates a name that starts with the parent's name.
-    pub token: Option<String>,
-    /// The token's roles. For `:mint`, the default is the parent's roles.
-    pub roles: Option<Vec<Role>>,
-    /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's tenants.
-    pub tenants: Option<Vec<String>>,
-    /// Queues that the token can access, in the same format as `tenants`.
-    pub queues: Option<Vec<String>>,
-    /// Show payloads, results, progress and errors to its holder (default: no).
-    pub payloads: Option<bool>,
-    /// How long the token is valid; `null` means until it is revoked. For `:mint`, the default is 12 hours, and the token never
-    /// outlives its parent.
-    pub expires_in: Option<Span>,
+object! {
+    /// Request body of `POST /v1/tokens` and of `:mint`.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct CreateToken {
+        /// The token's name. Optional for `:mint`, which generates a name that starts with the parent's name.
+        pub token: Option<String>,
+        /// The token's roles. For `:mint`, the default is the parent's roles.
+        pub roles: Option<Vec<Role>>,
+        /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's tenants.
+        pub tenants: Option<Vec<String>>,
+        /// Queues that the token can access, in the same format as `tenants`.
+        pub queues: Option<Vec<String>>,
+        /// Show payloads, results, progress and errors to its holder (default: no).
+        pub payloads: Option<bool>,
+        /// How long the token is valid; `null` means until it is revoked. For `:mint`, the default is 12 hours, and the token never
+        /// outlives its parent.
+        pub expires_in: Option<Span>,
+        /// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
+        /// `null` means none, or the parent's collections.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub collections: Option<Vec<String>>,
+        /// External providers that the token can use in those collections, in the same format.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub providers: Option<Vec<String>>,
+    }
 }
 
 /// Request body of `:rotate`.
@@ -56,13 +77,16 @@ pub struct RotateToken {
     pub keep_old: Option<Span>,
 }
 
-/// A token with its secret. The secret is shown only once.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NewToken {
-    /// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
-    pub secret: String,
-    /// The token's name and permissions.
-    pub token: Token,
+object! {
+    /// A token with its secret. The secret is shown only once.
+    #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct NewToken {
+        /// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
+        pub secret: String,
+        /// The token's name and permissions.
+        pub token: Token,
+    }
 }
 
 impl std::fmt::Debug for NewToken {

@@ -19,7 +19,7 @@ use punctual_model::schedule::Schedule;
 use punctual_state::resident::Resident;
 use punctual_validate::convert::audit::Parts;
 use punctual_validate::problem::Error;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 impl Rights {
     /// The tenants whose work may be granted; `None`: all.
@@ -124,7 +124,7 @@ impl Rights {
 
     /// An execution without what its payload, worker and errors say, unless they may be seen.
     #[must_use]
-    pub fn shown_execution(&self, mut shown: wire::Execution) -> wire::Execution {
+    pub fn shown_execution(&self, mut shown: v1::Execution) -> v1::Execution {
         if self.sees_payloads() {
             return shown;
         }

@@ -14,10 +14,9 @@ use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
-use punctual_validate::body::ScheduleItem;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Schedules that are replaced at the same time; each of them may wait for what is due of it.
 const REPLACED_AT_ONCE: usize = 32;
@@ -41,9 +40,9 @@ type ItemResult = Result<(Written, Revision), Error>;
 pub async fn put_schedules(
     api: &Arc<Api>,
     batch: &Batch<'_>,
-    items: Vec<ScheduleItem>,
+    items: Vec<v1::Schedule>,
 ) -> Result<Vec<wire::ScheduleResult>, Error> {
-    let ids: Vec<Option<String>> = items.iter().map(|i| i.0.base.schedule_id.clone()).collect();
+    let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
     let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
     let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
     let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
@@ -86,7 +85,7 @@ pub async fn put_schedules(
 
 fn put_of_item(
     batch: &Batch<'_>,
-    (index, ScheduleItem(body)): (usize, ScheduleItem),
+    (index, body): (usize, v1::Schedule),
     together: &Arc<BTreeSet<String>>,
 ) -> Result<Put, Error> {
     let mut issues = Issues::default();
@@ -94,14 +93,14 @@ fn put_of_item(
     let items = root.key("items");
     let at = items.index(index);
     let place = at.key("schedule_id");
-    let id = match body.base.schedule_id.as_deref() {
+    let id = match body.schedule_id.as_deref() {
         None => {
             issues.add(&place, "required", "is required in a batch");
             None
         }
         Some(text) => punctual_validate::convert::schedule_name(&mut issues, &place, text),
     };
-    let expect = match body.base.revision.as_deref().map(str::parse::<Revision>) {
+    let expect = match body.revision.as_deref().map(str::parse::<Revision>) {
         None => Expect::Any,
         Some(Ok(revision)) => Expect::Revision(revision),
         Some(Err(_)) => {
@@ -115,7 +114,7 @@ fn put_of_item(
     Ok(Put {
         tenant: batch.tenant.clone(),
         id,
-        body: Body::Whole(body),
+        body: Body::Whole(Box::new(body)),
         expect,
         of_body: expect != Expect::Any,
         drops_pending: false,

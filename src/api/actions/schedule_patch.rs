@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use punctual_validate::body::{self, ScheduleBody};
+use punctual_validate::body;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
 use punctual_wire::http_call::KIND;
+use punctual_wire::{self as wire, v1};
 
 /// Members of a schedule that are objects with fixed fields. (Labels and the like hold the caller's own names.)
 const OBJECTS: &[&str] = &[
@@ -40,20 +40,20 @@ impl Patch {
     ///
     /// # Errors
     /// `malformed_json`; `invalid_request` with places in the merged document, which has the patch's own.
-    pub fn onto(&self, schedule: &wire::FullSchedule) -> Result<wire::FullSchedule, Error> {
+    pub fn onto(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
         let base = serde_json::to_vec(schedule).map_err(|e| {
             let detail =
                 format!("internal error: the stored schedule cannot be converted to JSON: {e}");
             Error::new(Code::Internal, detail)
         })?;
         let merged = body::merge_patch(&base, &self.text)?;
-        body::read::<ScheduleBody>(&body::removals(&self.text, OBJECTS))?;
-        let ScheduleBody(mut body) = body::read(&merged)?;
+        body::read::<v1::Schedule>(&body::removals(&self.text, OBJECTS))?;
+        let mut body: v1::Schedule = body::read(&merged)?;
         // What a patch leaves out stays, so that of a basic view is whole enough.
-        body.base.view = None;
+        body.view = None;
         let payload = body::member(&self.text, "payload").filter(|_| self.replaces_payload);
         if let Some(text) = payload {
-            body.base.payload = Some(wire::Json::from_stored(text.as_bytes()));
+            body.payload = Some(wire::Json::from_stored(text.as_bytes()));
         }
         Ok(body)
     }
@@ -62,25 +62,14 @@ impl Patch {
     ///
     /// # Errors
     /// `forbidden`, and those of [`Patch::onto`].
-    pub fn onto_hidden(&self, stored: &wire::FullSchedule) -> Result<wire::FullSchedule, Error> {
-        let wire::Extended {
-            base: merged,
-            added,
-            ..
-        } = self.onto(stored).map_err(without_payload_text)?;
-        let schedule = &stored.base;
+    pub fn onto_hidden(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
+        let merged = self.onto(schedule).map_err(without_payload_text)?;
         // What the patch says by itself. Whatever else is in `merged` comes from hidden text.
-        let visible = wire::Schedule {
-            payload: None,
-            http: None,
-            notify: None,
-            ..schedule.clone()
-        };
-        let own = self
-            .onto(&wire::Extended::new(visible, stored.added.clone()))?
-            .base;
+        let mut visible = schedule.clone();
+        (visible.payload, visible.http, visible.notify) = (None, None, None);
+        let own = self.onto(&visible)?;
         let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
-        let is_http = |schedule: &wire::Schedule| schedule.kind.as_deref() == Some(KIND);
+        let is_http = |schedule: &v1::Schedule| schedule.kind.as_deref() == Some(KIND);
         let becomes_http = schedule.http.is_none()
             && is_http(&merged)
             && (!is_http(schedule)
@@ -99,7 +88,7 @@ impl Patch {
             // A notification quotes the job's error, which often quotes its payload.
             "send the stored notification headers, or the errors of a hidden job, to another URL"
         } else {
-            return Ok(wire::Extended::new(merged, added));
+            return Ok(merged);
         };
         let detail = format!(
             "this token cannot read payloads, so it cannot {fix}; replace the whole schedule with PUT, or use a token \
@@ -109,12 +98,12 @@ impl Patch {
     }
 }
 
-fn payload(schedule: &wire::Schedule) -> Option<&str> {
+fn payload(schedule: &v1::Schedule) -> Option<&str> {
     let payload = schedule.payload.as_ref().filter(|json| !json.is_null());
     payload.map(wire::Json::text)
 }
 
-fn notify_call(schedule: &wire::Schedule) -> Option<&wire::HttpCall> {
+fn notify_call(schedule: &v1::Schedule) -> Option<&wire::HttpCall> {
     schedule.notify.as_ref()?.http.as_ref()
 }
 

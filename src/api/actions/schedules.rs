@@ -29,7 +29,7 @@ use punctual_validate::convert::rule::RuleContext;
 use punctual_validate::convert::schedule::{Definition, definition};
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Where counting of dropped occurrences stops.
 const DROPPED_COUNT_MAX: u64 = 1_000_000;
@@ -60,7 +60,7 @@ pub struct Put {
 #[derive(Clone)]
 pub enum Body {
     /// It is whole, as sent.
-    Whole(Box<wire::FullSchedule>),
+    Whole(Box<v1::Schedule>),
     /// It is what the present one becomes.
     Patched(Patch),
 }
@@ -131,7 +131,7 @@ pub(super) fn plan_over(
     }
     let now = api.leader.now().shown();
     let body = match &put.body {
-        Body::Whole(body) => wire::FullSchedule::clone(body),
+        Body::Whole(body) => v1::Schedule::clone(body),
         Body::Patched(patch) => {
             let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
             let view = view_schedule(api, call, &put.tenant, (row, status));
@@ -210,7 +210,7 @@ fn define(
     api: &Api,
     (tenant, id): (&TenantId, &ScheduleId),
     (almanac, no): (&Almanac, TenantNo),
-    mut full: wire::FullSchedule,
+    mut body: v1::Schedule,
     present: Option<&(Schedule, ScheduleStatus)>,
     now: Timestamp,
 ) -> Result<Definition, Error> {
@@ -223,15 +223,14 @@ fn define(
         previous: present.map(|(row, _)| &row.spec.rule),
         identity: &name,
     };
-    let body = &mut full.base;
     if let Some(defaults) = defaults_of(api, body.queue.as_deref()) {
         body.priority = body.priority.or(defaults.priority);
         body.retry = body.retry.take().or(defaults.retry);
         body.timeouts = body.timeouts.take().or(defaults.timeouts);
     }
     let stored = present.map(|(row, _)| &row.spec.template);
-    let outdated = Outdated::take(body, stored);
-    let found = definition(&mut issues, &At::Root, full, (tenant, id), context);
+    let outdated = Outdated::take(&mut body, stored);
+    let found = definition(&mut issues, &At::Root, body, (tenant, id), context);
     issues.finish_with(found.map(|found| outdated.put_back(found)))
 }
 

@@ -7,7 +7,7 @@ use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::{Granted, LostReason, ReportResult};
 use punctual_state::resident::Resident;
 use punctual_wire::http_call::DELIVERY_ID_LABEL;
-use punctual_wire::{self as wire, Json};
+use punctual_wire::{self as wire, Json, v1};
 
 /// The answer to a claim.
 #[must_use]
@@ -15,20 +15,28 @@ pub fn claimed_out(
     claimed: &Claimed,
     reports: &[LeaseRef],
     resident: &Resident,
-) -> wire::ClaimResult {
+) -> v1::ClaimResult {
     let leases = claimed.leases.iter().enumerate().map(|(i, granted)| {
         let body = claimed.bodies.get(i).and_then(Option::as_deref);
         let ends_at = claimed.deadlines.get(i).copied();
         lease_out(granted, body, (claimed.now, ends_at), resident)
     });
-    wire::ClaimResult {
+    wire::Fields::<v1::ClaimResult> {
         leases: leases.collect(),
         reports: results_out(reports, &claimed.reports),
         replayed: claimed.replayed,
         drain: claimed.drain,
         poll_after_ms: claimed.poll_after.0,
         server_time: Some(claimed.now.into()),
+        accepts_logs: accepts_logs(resident),
     }
+    .into()
+}
+
+/// Whether the cluster stores the logs of jobs.
+#[must_use]
+pub fn accepts_logs(resident: &Resident) -> bool {
+    resident.cluster.level() >= crate::logs::write::LEVEL
 }
 
 fn lease_out(
@@ -36,7 +44,7 @@ fn lease_out(
     body: Option<&[u8]>,
     (now, ends_at): (Timestamp, Option<Timestamp>),
     resident: &Resident,
-) -> wire::Lease {
+) -> v1::Lease {
     let (lease, row) = (&granted.lease, &granted.execution);
     let template = &row.template;
     let occurrence = row.occurrence.as_ref();
@@ -50,7 +58,7 @@ fn lease_out(
     if let Some(id) = &row.delivery_id {
         labels.insert(DELIVERY_ID_LABEL.to_owned(), id.to_string());
     }
-    wire::Lease {
+    wire::Fields::<v1::Lease> {
         execution_id: row.id.to_string(),
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,
@@ -76,7 +84,13 @@ fn lease_out(
         progress: Json::from_stored(&row.progress),
         labels,
         traceparent: row.traceparent.clone(),
+        batch_id: row.membership().map(|member| member.batch.to_string()),
+        host: row.host().map(str::to_owned),
+        // These need reads from the store, so the handler fills them in.
+        parents: Vec::new(),
+        batch: None,
     }
+    .into()
 }
 
 /// Name of a tenant; its number for one that is gone.

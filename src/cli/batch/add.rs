@@ -14,7 +14,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::progress::Progress;
 use punctual_client::{Client, Error};
-use punctual_wire::{Json, KeyedResult};
+use punctual_wire::Json;
+use punctual_wire::v1::SubmitResult;
 
 const REQUEST_ITEMS: usize = 1_000;
 /// Far below the limit of a request body.
@@ -86,7 +87,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
     let mut sent = 0;
     while let Some(rest) = items.get(sent..).filter(|rest| !rest.is_empty()) {
         let jobs = next_request(rest);
-        let results = match client.add_to_batch(&add.batch, &jobs, added_by).await {
+        let results = match client.v1().add_to_batch(&add.batch, &jobs, added_by).await {
             Ok(answer) => answer.value.items,
             Err(error) => {
                 drop(progress);
@@ -184,7 +185,7 @@ fn next_request(items: &[Item]) -> Vec<&Json> {
 }
 
 impl Tally {
-    fn count(&mut self, line: Option<usize>, item: KeyedResult) {
+    fn count(&mut self, line: Option<usize>, item: SubmitResult) {
         match item.result.problem {
             Some(problem) => self.rejected.push(Rejection {
                 line,

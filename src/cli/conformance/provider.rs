@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 use super::messages::{done, items, problem, reports, result};
 use super::server::{self, Answer, Request};
 use crate::{exit::Code, failure::Failure, output::Output};
-use punctual_wire::{Lease, ScanReport, StepReport, system};
+use punctual_wire::system;
+use punctual_wire::v1::{Lease, ScanReport, StepReport};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const OWNER: &str = "conformance";
@@ -190,7 +191,7 @@ impl Play<'_> {
             .unwrap_or_default();
         let number = self.lease.fencing_token + 1;
         let payload = json!({"resource": "Schedule/default/test", "name": self.name()});
-        self.lease = Lease {
+        self.lease = punctual_wire::Fields::<Lease> {
             execution_id: format!("step-{number}"),
             attempt: 1,
             fencing_token: number,
@@ -199,8 +200,9 @@ impl Play<'_> {
             payload: punctual_wire::Json::from_value(&payload).unwrap_or_default(),
             lease_ms: 600_000,
             expires_in_ms: 600_000,
-            ..Lease::default()
-        };
+            ..Lease::default().into()
+        }
+        .into();
         reply(claim, done(Duration::ZERO, claimed(&[&self.lease])));
         Ok(())
     }

@@ -9,7 +9,8 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use punctual_client::{Client, DriftFilter, Error};
-use punctual_wire::{ChangeAction, FullHealth, Plan, Severity, SyncState};
+use punctual_wire::v1::{Plan, ResourceHealth};
+use punctual_wire::{ChangeAction, Severity, SyncState};
 
 /// Resources that are named; the rest is counted.
 const SHOWN: usize = 20;
@@ -17,12 +18,12 @@ const SHOWN: usize = 20;
 pub(super) async fn list(
     client: &Client,
     filter: DriftFilter<'_>,
-) -> Result<Vec<FullHealth>, Error> {
-    all(async |size, cursor| client.list_drift_extended(filter, size, cursor).await).await
+) -> Result<Vec<ResourceHealth>, Error> {
+    all(async |size, cursor| client.v1().list_drift(filter, size, cursor).await).await
 }
 
 /// The resources of a collection that are not healthy or have advice, most severe first.
-pub(super) struct Attention(Vec<FullHealth>);
+pub(super) struct Attention(Vec<ResourceHealth>);
 
 impl Attention {
     pub(super) async fn of(collection: &str, client: &Client) -> Result<Self, Error> {
@@ -31,19 +32,21 @@ impl Attention {
             ..DriftFilter::default()
         };
         let mut rows = list(client, filter).await?;
-        rows.retain(|row| row.severity() != Severity::Fine || row.base.action.is_some());
-        rows.sort_by_key(FullHealth::severity);
+        rows.retain(|row| row.severity() != Severity::Fine || row.action.is_some());
+        rows.sort_by_key(ResourceHealth::severity);
         Ok(Self(rows))
     }
 
     pub(super) fn worst(&self) -> Severity {
-        self.0.first().map_or(Severity::Fine, FullHealth::severity)
+        self.0
+            .first()
+            .map_or(Severity::Fine, ResourceHealth::severity)
     }
 
     /// One line for each resource, and a total.
     pub(super) fn lines(&self, collection: &str) -> Vec<String> {
-        let line = |row: &FullHealth| {
-            let (it, state) = (&row.base, row.state());
+        let line = |it: &ResourceHealth| {
+            let state = it.state();
             let operation = it.operation.as_ref();
             let error = operation.and_then(|it| it.last_error.as_ref());
             let mut text = format!("! {} is {state}", it.resource);
@@ -84,12 +87,12 @@ pub(super) async fn providers_in_use(plan: &Plan, client: &Client) -> Result<Vec
             sync: Some("all"),
         };
         let mut rows = list(client, filter).await?;
-        rows.retain(|row| row.base.sync != SyncState::Deleting && !leaves(&row.base.resource));
+        rows.retain(|row| row.sync != SyncState::Deleting && !leaves(&row.resource));
         warnings.extend(rows.first().map(|first| {
             format!(
                 "! Provider/{name} cannot be deleted yet, because it still has schedules ({}, such as {}); prune them or move them to another provider",
                 rows.len(),
-                first.base.resource
+                first.resource
             )
         }));
     }
@@ -110,7 +113,6 @@ pub(super) async fn report_plan(
     let context = Context {
         is_preview,
         warnings,
-        ..Context::default()
     };
     shown::print_with(plan, &context, form, output);
     Ok(match exit_code(plan) {

@@ -12,9 +12,10 @@ use crate::occurrence::{age, shown as time};
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{AuditFilter, Client, DriftFilter};
+use punctual_wire::v1::{AuditRecord, ResourceHealth};
 use punctual_wire::{
-    AuditRecord, AuditRecordAdded, Extended, FullHealth, Instant, OperationRecord, ResourceAction,
-    ResourceHealth, ResourceOperation, SteerResource, StepStatus, SyncState,
+    Instant, OperationRecord, ResourceAction, ResourceOperation, SteerResource, StepStatus,
+    SyncState,
 };
 
 #[derive(Debug, Args)]
@@ -213,11 +214,11 @@ impl Selection {
         };
         let fetch = |size, cursor: Option<String>| async move {
             client
-                .list_drift_extended(filter, Some(size), cursor.as_deref())
+                .v1()
+                .list_drift(filter, Some(size), cursor.as_deref())
                 .await
         };
-        let row = |full: &FullHealth| {
-            let it = &full.base;
+        let row = |it: &ResourceHealth| {
             let open = it
                 .operation
                 .as_ref()
@@ -226,7 +227,7 @@ impl Selection {
                 it.resource.clone(),
                 it.provider.clone(),
                 it.version.to_string(),
-                full.state().to_owned(),
+                it.state().to_owned(),
                 age(it.since()),
                 it.action
                     .clone()
@@ -242,14 +243,14 @@ impl Selection {
 
 impl Which {
     async fn show(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
-        let answer = client.get_resource_health_extended(&self.resource).await?;
-        output.answer(&answer, |it| record_as(&it.base, it.state(), output));
+        let answer = client.v1().get_resource_health(&self.resource).await?;
+        output.answer(&answer, |it| record_as(it, it.state(), output));
         Ok(Code::Ok)
     }
 
     async fn accept(&self, wait: &Wait, client: &Client, output: &Output) -> Result<Code, Failure> {
         let plan = applied(
-            client.accept_drift(&self.resource).await?.value,
+            client.v1().accept_drift(&self.resource).await?.value,
             wait,
             client,
         )
@@ -298,15 +299,14 @@ impl Which {
                 cursor,
                 ..AuditFilter::default()
             };
-            async move { client.list_audit_extended(&filter).await }
+            async move { client.v1().list_audit(&filter).await }
         };
-        let row = |record: &Extended<AuditRecord, AuditRecordAdded>| {
-            let it = &record.base;
+        let row = |it: &AuditRecord| {
             vec![
                 it.at.to_string(),
                 it.actor.clone(),
                 it.action.clone(),
-                crate::audit::explanation(record),
+                crate::audit::explanation(it),
             ]
         };
         paging::list(page, output, &["AT", "WHO", "WHAT", "DETAIL"], fetch, row).await?;

@@ -12,9 +12,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{Answer, Client, Error};
-use punctual_wire::{
-    Extended, Page, Plan, PlanDecision, PlanHealth, PolicyVersion, ResourceKind, ResourceSpec,
-};
+use punctual_wire::v1::{Plan, PolicyVersion};
+use punctual_wire::{Page, PlanDecision, ResourceKind, ResourceSpec};
 
 /// Every item of a list.
 pub(super) async fn all<T>(
@@ -68,12 +67,11 @@ impl Plans {
             Self::List(Listing { collection, page }) => {
                 let fetch = |size, cursor: Option<String>| async move {
                     client
-                        .list_plan_health(collection.as_deref(), Some(size), cursor.as_deref())
+                        .v1()
+                        .list_plans(collection.as_deref(), Some(size), cursor.as_deref())
                         .await
                 };
-                let row = |Extended {
-                               base: plan, added, ..
-                           }: &Extended<Plan, PlanHealth>| {
+                let row = |plan: &Plan| {
                     let (at, mut counts) = (plan.author.at.to_string(), shown::counts(plan));
                     if (1..plan.change_count).contains(&plan.applied_count) {
                         counts += &format!(" ({} applied)", plan.applied_count);
@@ -81,7 +79,7 @@ impl Plans {
                     [
                         &plan.plan_id,
                         &plan.collection,
-                        shown::state(plan, added),
+                        shown::state(plan),
                         &plan.author.by,
                         &at,
                         &counts,
@@ -100,30 +98,22 @@ impl Plans {
             }
             Self::Reopen { plan, reason } => {
                 let body = PlanDecision {
-                    plan_hash: client.get_plan(plan).await?.value.plan_hash,
+                    plan_hash: client.v1().get_plan(plan).await?.value.plan_hash,
                     reason: reason.clone(),
                 };
-                output.answer(&client.reopen_plan(&body).await?, |plan| {
+                output.answer(&client.v1().reopen_plan(&body).await?, |plan| {
                     output.line(&shown::status(plan))
                 });
             }
             Self::Get { plan, format } => {
-                let Extended {
-                    base: plan,
-                    added: health,
-                    ..
-                } = client.get_plan_health(plan).await?.value;
-                let changes = all(async |size, cursor| {
+                let mut plan = client.v1().get_plan(plan).await?.value;
+                plan.changes = all(async |size, cursor| {
                     client
                         .list_plan_changes(&plan.plan_hash, size, cursor)
                         .await
                 })
                 .await?;
-                let context = shown::Context {
-                    health,
-                    ..shown::Context::default()
-                };
-                shown::print_with(&Plan { changes, ..plan }, &context, *format, output);
+                shown::print_with(&plan, &shown::Context::default(), *format, output);
             }
         }
         Ok(Code::Ok)
@@ -233,7 +223,10 @@ impl Policies {
         match self {
             Self::List(page) => {
                 let fetch = |size, cursor: Option<String>| async move {
-                    client.list_policies(Some(size), cursor.as_deref()).await
+                    client
+                        .v1()
+                        .list_policies(Some(size), cursor.as_deref())
+                        .await
                 };
                 let row = |row: &PolicyVersion| {
                     vec![

@@ -25,7 +25,8 @@ use super::failure::Failure;
 use super::output::Output;
 use files::Manifests;
 use punctual_client::{Client, Error};
-use punctual_wire::{CreatePlan, CreateRollback, Plan, PlanDecision, PlanStatus, Span};
+use punctual_wire::v1::Plan;
+use punctual_wire::{CreatePlan, CreateRollback, PlanDecision, PlanStatus, Span};
 use shown::Form;
 use waiting::{Scope, Wait};
 
@@ -177,7 +178,11 @@ impl Rollback {
             resource,
             version: self.to,
         };
-        let plan = client.create_rollback(&body, self.dry_run).await?.value;
+        let plan = client
+            .v1()
+            .create_rollback(&body, self.dry_run)
+            .await?
+            .value;
         if self.dry_run {
             return Ok(previewed(&plan, output));
         }
@@ -207,8 +212,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Move(it) => return it.run(client, output).await,
         Verb::Drift(verb) => return verb.run(client, output).await,
         Verb::Quarantine(verb) => return verb.run(client, output).await,
-        Verb::Approve(deciding) => client.approve_plan(&deciding.body()).await?,
-        Verb::Reject(deciding) => client.reject_plan(&deciding.body()).await?,
+        Verb::Approve(deciding) => client.v1().approve_plan(&deciding.body()).await?,
+        Verb::Reject(deciding) => client.v1().reject_plan(&deciding.body()).await?,
         Verb::Export(export) => return export.run(client, output).await,
         Verb::Plans(verb) => return verb.run(client, output).await,
         Verb::Resource(verb) => return verb.run(client, output).await,
@@ -236,7 +241,7 @@ impl Planning {
             unpin: Some(self.unpin),
             source_ref: self.source.clone(),
         };
-        match client.create_plan(&body, dry_run).await {
+        match client.v1().create_plan(&body, dry_run).await {
             Ok(answer) => {
                 super::http_call::show_warnings(&answer, output);
                 Ok(answer.value)
@@ -255,7 +260,7 @@ impl Planning {
 
     async fn gives(&self, hash: &str, client: &Client, output: &Output) -> Result<bool, Failure> {
         let (stored, now) = (
-            client.get_plan(hash).await?.value,
+            client.v1().get_plan(hash).await?.value,
             self.plan(client, true, output).await?,
         );
         if stored.applied_count == 0 {
@@ -299,7 +304,7 @@ async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Pl
     };
     let (mut reached, mut since) = (0, tokio::time::Instant::now());
     loop {
-        let plan = client.apply_plan(&body).await?.value;
+        let plan = client.v1().apply_plan(&body).await?.value;
         let has_advanced = plan.applied_count > reached;
         if has_advanced {
             (reached, since) = (plan.applied_count, tokio::time::Instant::now());
@@ -316,11 +321,11 @@ async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Pl
 async fn applied(plan: Plan, wait: &Wait, client: &Client) -> Result<Plan, Error> {
     match plan.status {
         // A closed window is no failure of `plan`, and is one of `apply`: the server says so.
-        PlanStatus::Approved | PlanStatus::AwaitingWindow => Ok(Plan {
-            changes: plan.changes,
-            kept: plan.kept,
-            ..carry_out(plan.plan_hash, wait, client).await?
-        }),
+        PlanStatus::Approved | PlanStatus::AwaitingWindow => {
+            let mut done = carry_out(plan.plan_hash, wait, client).await?;
+            (done.changes, done.kept) = (plan.changes, plan.kept);
+            Ok(done)
+        }
         _ => Ok(plan),
     }
 }

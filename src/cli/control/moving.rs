@@ -209,6 +209,7 @@ impl Move {
             ..CreatePlan::default()
         };
         let mut plan = client
+            .v1()
             .create_plan(&body, self.dry_run || self.edit_only)
             .await?
             .value;

@@ -86,7 +86,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
             "the provider is paused; resume it with `punctual provider resume {name}`"
         ));
     }
-    let scan = client.scan_provider(name, SCAN_WAIT).await?.value;
+    let scan = client.v1().scan_provider(name, SCAN_WAIT).await?.value;
     let it = named(client, name).await?;
     match &it.scan_error {
         Some(why) => failed(&format!(
@@ -155,9 +155,13 @@ pub(super) async fn unmanaged(
     let ((checker, _), mut manifests) = (checker()?, Vec::new());
     for provider in providers.iter().collect::<BTreeSet<_>>() {
         let kind = scanned(client, provider).await?.kind;
-        for job in
-            all(async |size, cursor| client.list_unmanaged_jobs(provider, size, cursor).await)
-                .await?
+        for job in all(async |size, cursor| {
+            client
+                .v1()
+                .list_unmanaged_jobs(provider, size, cursor)
+                .await
+        })
+        .await?
         {
             // Adopting it would start what does not run today.
             let twin = (job.duplicate == Some(true)).then_some("another job has the same name");

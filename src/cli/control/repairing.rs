@@ -14,7 +14,8 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use punctual_client::{Client, DriftFilter, Error};
-use punctual_wire::{BlockedBy, FixDrift, ResourceAction, ResourceHealth, SteerResource};
+use punctual_wire::v1::ResourceHealth;
+use punctual_wire::{BlockedBy, FixDrift, ResourceAction, SteerResource};
 
 /// Requests that are in flight at once.
 const AT_ONCE: usize = 8;
@@ -42,7 +43,7 @@ pub(super) async fn steer(
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let answer = client.steer_resource(resource, body).await?;
+    let answer = client.v1().steer_resource(resource, body).await?;
     output.answer(&answer, |it| record(it, output));
     let operation = answer
         .value
@@ -78,7 +79,8 @@ impl Targets {
             provider: self.provider.as_deref(),
             sync: Some("all"),
         };
-        let rows = all(async |size, cursor| client.list_drift(filter, size, cursor).await).await?;
+        let rows =
+            all(async |size, cursor| client.v1().list_drift(filter, size, cursor).await).await?;
         match rows.is_empty() {
             true => Err(Failure::other(
                 "no managed resource matches; check the names with `punctual resource health`",
@@ -128,7 +130,11 @@ impl Targets {
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
-        let plan = client.fix_drift(body, self.reason.as_deref()).await?.value;
+        let plan = client
+            .v1()
+            .fix_drift(body, self.reason.as_deref())
+            .await?
+            .value;
         let plan = applied(plan, wait, client).await?;
         wait.told(&plan, Form::Text, client, output).await
     }
@@ -149,7 +155,7 @@ impl Targets {
             .collect();
         let count = names.len();
         let requests = futures::stream::iter(names).map(|name| async move {
-            client.steer_resource(&name, body).await?;
+            client.v1().steer_resource(&name, body).await?;
             Ok::<(), Error>(())
         });
         requests

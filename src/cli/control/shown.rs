@@ -3,9 +3,8 @@
 use clap::ValueEnum;
 
 use crate::output::Output;
-use punctual_wire::{
-    ChangeAction, Extended, Plan, PlanChange, PlanField, PlanHealth, PlanStatus, PolicyFinding,
-};
+use punctual_wire::v1::Plan;
+use punctual_wire::{ChangeAction, PlanChange, PlanField, PlanStatus, PolicyFinding};
 
 /// Comments on pull requests end at 65,536 characters.
 const MARKDOWN_BYTES: usize = 59_000;
@@ -25,7 +24,6 @@ pub(crate) enum Form {
 pub(super) struct Context {
     /// The plan was not saved, so it has no hash to approve or apply.
     pub(super) is_preview: bool,
-    pub(super) health: PlanHealth,
     /// Lines about resources that need attention.
     pub(super) warnings: Vec<String>,
 }
@@ -35,8 +33,8 @@ pub(super) fn status(plan: &Plan) -> String {
 }
 
 /// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
-pub(super) fn state<'a>(plan: &Plan, health: &'a PlanHealth) -> &'a str {
-    let outcome = health.outcome.as_deref().filter(|it| *it != "healthy");
+pub(super) fn state(plan: &Plan) -> &str {
+    let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
     outcome.unwrap_or(plan.status.as_str())
 }
 
@@ -45,7 +43,7 @@ fn verdict(plan: &Plan, context: &Context) -> String {
         PlanStatus::Approved if context.is_preview && plan.approvals.is_empty() => {
             "preview: nothing was saved; applying these changes needs no approval".to_owned()
         }
-        _ => format!("{}: {}", state(plan, &context.health), plan.detail),
+        _ => format!("{}: {}", state(plan), plan.detail),
     }
 }
 
@@ -229,7 +227,7 @@ pub(super) fn print_result(plan: &Plan, context: &Context, output: &Output) {
 pub(super) fn print_with(plan: &Plan, context: &Context, form: Form, output: &Output) {
     match form {
         _ if output.is_json() => {
-            output.json(&Extended::new(plan, &context.health));
+            output.json(plan);
             context.warnings.iter().for_each(|line| output.note(line));
         }
         Form::Md => markdown(plan, context)

@@ -16,9 +16,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::progress::{PATIENCE, Progress, STEP};
 use punctual_client::{Client, DriftFilter, Error};
-use punctual_wire::{
-    Plan, PlanStatus, ResourceHealth, Severity, Span, StepKind, StepPurpose, StepStatus,
-};
+use punctual_wire::v1::{Plan, ResourceHealth};
+use punctual_wire::{PlanStatus, Severity, Span, StepKind, StepPurpose, StepStatus};
 
 /// Resources that are named at the end.
 const SHOWN: usize = 20;
@@ -79,7 +78,7 @@ async fn look(
         provider: None,
         sync,
     };
-    let rows = all(async |size, cursor| client.list_drift(filter, size, cursor).await).await?;
+    let rows = all(async |size, cursor| client.v1().list_drift(filter, size, cursor).await).await?;
     let mut rows: Vec<_> = rows
         .into_iter()
         .filter_map(|row| Some((stand(&row, plan)?, row)))
@@ -152,8 +151,8 @@ impl Wait {
         }
         code = self.follow(plan, client, output).await?;
         if plan.status == PlanStatus::Succeeded {
-            let now = client.get_plan_health(&plan.plan_hash).await?.value;
-            (plan.detail, context.health) = (now.base.detail, now.added);
+            let now = client.v1().get_plan(&plan.plan_hash).await?.value;
+            (plan.detail, plan.outcome) = (now.detail, now.outcome);
         }
         if scope == Scope::Collection {
             let attention = Attention::of(&plan.collection, client).await?;

@@ -8,7 +8,8 @@ use crate::occurrence::{age, millis, shown};
 use crate::output::Output;
 use crate::paging::{self, ListArgs};
 use punctual_client::{Client, ExecutionFilter};
-use punctual_wire::{Execution, Instant};
+use punctual_wire::Instant;
+use punctual_wire::v1::Execution;
 
 /// Filters of `execution list`.
 #[derive(Debug, Args)]
@@ -55,7 +56,7 @@ pub(super) async fn run(list: List, client: &Client, output: &Output) -> Result<
             list: list.list.filter(size, cursor),
         };
         let contains = list.list.contains.as_deref();
-        async move { client.search_executions(&filter, contains).await }
+        async move { client.v1().search_executions(&filter, contains).await }
     };
     let headings = [
         "EXECUTION",

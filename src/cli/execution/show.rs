@@ -2,10 +2,11 @@
 
 use crate::occurrence::{brief, millis, shown};
 use crate::output::Output;
-use punctual_wire::{Attempt, Execution, ExecutionAdded};
+use punctual_wire::Attempt;
+use punctual_wire::v1::Execution;
 
-pub(super) fn show(e: &Execution, added: &ExecutionAdded, output: &Output) {
-    let hosts = added.each.as_ref();
+pub(super) fn show(e: &Execution, output: &Output) {
+    let hosts = e.each.as_ref();
     let hosts = hosts.map(|_| format!("see `punctual batch members {}`", e.execution_id));
     let cancel = e.cancel.as_ref().map(|c| {
         format!(
@@ -21,12 +22,9 @@ pub(super) fn show(e: &Execution, added: &ExecutionAdded, output: &Output) {
         ("waiting for", e.waiting_for.clone().unwrap_or_default()),
         ("why", e.final_reason.clone().unwrap_or_default()),
         ("schedule", e.schedule_id.clone().unwrap_or_default()),
-        ("batch", added.batch_id.clone().unwrap_or_default()),
-        (
-            "follows batch",
-            added.follow_up_of.clone().unwrap_or_default(),
-        ),
-        ("host", added.host.clone().unwrap_or_default()),
+        ("batch", e.batch_id.clone().unwrap_or_default()),
+        ("follows batch", e.follow_up_of.clone().unwrap_or_default()),
+        ("host", e.host.clone().unwrap_or_default()),
         ("hosts", hosts.unwrap_or_default()),
         ("kind", e.kind.clone()),
         ("queue", e.queue.clone()),

@@ -50,7 +50,7 @@ async fn list(
         ..ListFilter::default()
     };
     loop {
-        let page = client.list_schedules(&filter).await?.value;
+        let page = client.v1().list_schedules(&filter).await?.value;
         for schedule in page.items {
             if !schedule.labels.as_ref().is_some_and(&is_wanted) {
                 continue;
@@ -96,7 +96,14 @@ pub(super) async fn send(
     let mut outcomes = Vec::new();
     for batch in entries.chunks(BATCH_MAX) {
         let schedules: Vec<Value> = batch.iter().map(|e| e.schedule.clone()).collect();
-        outcomes.append(&mut client.put_schedules(&schedules, !apply).await?.value.items);
+        outcomes.append(
+            &mut client
+                .v1()
+                .put_schedules(&schedules, !apply)
+                .await?
+                .value
+                .items,
+        );
     }
     for (entry, result) in entries
         .iter()
@@ -114,6 +121,7 @@ pub(super) async fn send(
             );
         } else if !entry.paused && paused_for(entry) == Some(SUSPENDED) {
             client
+                .v1()
                 .resume_schedule(entry.id(), &ResumeSchedule::default(), !apply)
                 .await?;
             result.outcome = Some("resumed".into());
@@ -128,6 +136,7 @@ async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error
         let mut idle = entry.schedule.clone();
         idle["rule"] = json!({"at": "2199-01-01T00:00:00Z"});
         client
+            .v1()
             .put_schedule(entry.id(), &idle, &PutCondition::default(), false)
             .await?;
     }
@@ -135,7 +144,11 @@ async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error
         reason: Some(SUSPENDED.into()),
         until: None,
     };
-    client.pause_schedule(entry.id(), &pause).await.map(drop)
+    client
+        .v1()
+        .pause_schedule(entry.id(), &pause)
+        .await
+        .map(drop)
 }
 
 /// Deletes a schedule that its origin has no more; one that is gone already is no mistake.

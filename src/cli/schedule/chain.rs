@@ -7,7 +7,8 @@ use crate::failure::Failure;
 use crate::occurrence::shown;
 use crate::output::Output;
 use punctual_client::{ChainRun, Client};
-use punctual_wire::{ChainedSchedule, Instant, Rule, RunIf, ScheduleAdded};
+use punctual_wire::v1::Schedule;
+use punctual_wire::{ChainedSchedule, Instant, RunIf};
 
 /// The fields that only a schedule with parents has.
 pub(super) const PARENT_FIELDS: [&str; 2] = ["after_schedules", "run_if"];
@@ -57,10 +58,10 @@ impl ChainArgs {
 }
 
 /// When a schedule runs, in a few words.
-pub(super) fn rule(rule: &Rule, added: &ScheduleAdded) -> String {
-    match &added.after_schedules {
-        Some(parents) => format!("after {}", condition(parents, added.run_if)),
-        None => rule.in_short(),
+pub(super) fn rule(schedule: &Schedule) -> String {
+    match &schedule.after_schedules {
+        Some(parents) => format!("after {}", condition(parents, schedule.run_if)),
+        None => schedule.rule.in_short(),
     }
 }
 
@@ -74,11 +75,11 @@ fn condition(parents: &[String], run_if: Option<RunIf>) -> String {
 }
 
 /// Where a schedule runs; empty unless it runs on every host.
-pub(super) fn hosts(added: &ScheduleAdded) -> String {
+pub(super) fn hosts(schedule: &Schedule) -> String {
     let parts = [
-        added.each.as_ref().map(|label| format!("every {label}")),
-        added.max_parallel.map(|n| format!("{n} at a time")),
-        added
+        schedule.each.as_ref().map(|label| format!("every {label}")),
+        schedule.max_parallel.map(|n| format!("{n} at a time")),
+        schedule
             .max_failures
             .map(|n| format!("stopping when {n} failed")),
     ];

@@ -19,7 +19,7 @@ use crate::occurrence::{RuleArgs, shown};
 use crate::output::Output;
 use crate::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
-use punctual_wire::{Schedule, ScheduleAdded};
+use punctual_wire::v1::Schedule;
 
 /// What `schedule put` is given.
 #[derive(Debug, Args)]
@@ -170,6 +170,7 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
     };
     let before = before(&put.schedule, !output.is_json(), client).await?;
     let answer = client
+        .v1()
         .put_schedule(&put.schedule, &body, &condition, put.dry_run)
         .await?;
     show_written(before.as_ref(), &answer, put.dry_run, output);
@@ -199,8 +200,10 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
     }
     let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
     // Only if it has parents, because an older server rejects even the removal of a field that it does not know.
-    let added: ScheduleAdded = before.as_ref().map(Answer::added).unwrap_or_default();
-    let loses_parents = gains_times && added.after_schedules.is_some();
+    let has_parents = before
+        .as_ref()
+        .is_some_and(|it| it.value.after_schedules.is_some());
+    let loses_parents = gains_times && has_parents;
     let loses_hosts = set.unset.iter().any(|field| field == "each");
     let parents = PARENT_FIELDS.iter().filter(|_| loses_parents);
     for name in parents.chain(HOST_FIELDS.iter().filter(|_| loses_hosts)) {
@@ -208,6 +211,7 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
     }
     let revision = set.if_revision.as_deref();
     let answer = client
+        .v1()
         .patch_schedule(&set.schedule, &patch, revision, set.dry_run)
         .await
         .map_err(|error| missing(&set.schedule, error))?;
@@ -224,7 +228,7 @@ async fn before(
     if !is_needed {
         return Ok(None);
     }
-    match client.get_schedule(schedule).await {
+    match client.v1().get_schedule(schedule).await {
         Ok(answer) => Ok(Some(answer)),
         Err(error) if error.status() == Some(404) => Ok(None),
         Err(error) => Err(error),
@@ -287,9 +291,8 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
             next.local
         ));
     }
-    let added: ScheduleAdded = answer.added();
-    if added.after_schedules.is_some() {
-        output.line(&format!("runs {}", chain::rule(&schedule.rule, &added)));
+    if schedule.after_schedules.is_some() {
+        output.line(&format!("runs {}", chain::rule(schedule)));
     }
     for warning in &status.warnings {
         output.note(&format!("warning: {}", warning.detail));

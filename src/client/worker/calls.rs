@@ -73,7 +73,7 @@ impl LeaseCalls for Client {
         Box::pin(async move {
             let body = (claim.worker_id.as_str(), &claim);
             let answer: Answer<ClaimResult> =
-                post_with_logs(self, Self::claim_call(&claim), body, logs).await?;
+                post_with_logs(self, Self::claim_call(claim.wait_ms), body, logs).await?;
             let is_whole = answer.value.server_time.is_some()
                 && answer.value.reports.len() == claim.reports.len();
             let answer = answer.require(is_whole, "the result of the claim")?;

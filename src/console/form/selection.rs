@@ -7,7 +7,8 @@ use askama::Template;
 use bytes::Bytes;
 use futures::future::join_all;
 use punctual_api::reply::Reply;
-use punctual_wire::{Execution, ExecutionState};
+use punctual_wire::ExecutionState;
+use punctual_wire::v1::Execution;
 use serde_json::{Value, json};
 
 use super::{Fields, KEY, plain};
@@ -194,10 +195,10 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> Row {
         Err(why) => row.text = format!("Skipped because {why}"),
     }
     // The page needs only these fields, and 500 payloads would be large.
-    row.execution = read.ok().map(|it| Execution {
-        kind: it.schedule_id.unwrap_or(it.kind),
-        state: it.state,
-        ..Execution::default()
+    row.execution = read.ok().map(|it| {
+        let mut brief = Execution::default();
+        (brief.kind, brief.state) = (it.schedule_id.unwrap_or(it.kind), it.state);
+        brief
     });
     row
 }

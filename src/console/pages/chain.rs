@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use punctual_base::time::Timestamp;
-use punctual_wire::{Chain, ChainedSchedule, FullSchedule, Instant, OccurrenceRecord, Page};
+use punctual_wire::v1::{OccurrenceRecord, Schedule};
+use punctual_wire::{Chain, ChainedSchedule, Instant, Page};
 
 use super::of_tenant;
 use crate::show::{encoded, prose};
@@ -172,12 +173,12 @@ pub(super) fn note(it: &ChainedSchedule) -> String {
 }
 
 /// A schedule's rule in a few words, also if it runs after other schedules or on every host.
-pub(super) fn rule_in_short(schedule: &FullSchedule) -> String {
-    let rule = match &schedule.added.after_schedules {
+pub(super) fn rule_in_short(schedule: &Schedule) -> String {
+    let rule = match &schedule.after_schedules {
         Some(parents) => format!("after {}", parents.join(", ")),
-        None => schedule.base.rule.in_short(),
+        None => schedule.rule.in_short(),
     };
-    match schedule.added.each {
+    match schedule.each {
         Some(_) => rule + " on every host",
         None => rule,
     }

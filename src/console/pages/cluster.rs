@@ -2,7 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{AuditRecord, AuditRecordAdded, Cluster, Extended, Health, Member};
+use punctual_wire::v1::AuditRecord;
+use punctual_wire::{Cluster, Health, Member};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
@@ -86,7 +87,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 #[template(path = "audit.html")]
 struct Audit<'a> {
     f: &'a Frame,
-    list: List<Extended<AuditRecord, AuditRecordAdded>>,
+    list: List<AuditRecord>,
     filters: Vec<(&'static str, &'a str)>,
 }
 

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{DeadLetterGroup, DeadLetterGroups, Execution};
+use punctual_wire::v1::Execution;
+use punctual_wire::{DeadLetterGroup, DeadLetterGroups};
 
 use super::{List, across, drawn, list, of_tenant};
 use crate::frame::{Button, Frame};

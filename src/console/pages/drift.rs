@@ -2,10 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{
-    AuditRecord, ControlSummary, DriftKind, FullHealth, Page, ResourceHealth, StepStatus,
-    SyncState, health_state,
-};
+use punctual_wire::v1::{AuditRecord, ControlSummary, ResourceHealth};
+use punctual_wire::{DriftKind, Page, StepStatus, SyncState, health_state};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
@@ -37,7 +35,7 @@ struct All<'a> {
     f: &'a Frame,
     summary: &'a ControlSummary,
     counts: Vec<(&'static str, u64)>,
-    list: List<FullHealth>,
+    list: List<ResourceHealth>,
 }
 
 pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
@@ -47,7 +45,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
         Some((state, *count))
     };
     let counts: Vec<_> = ORDER.into_iter().filter_map(count).collect();
-    let mut rows: List<FullHealth> = list(
+    let mut rows: List<ResourceHealth> = list(
         visitor,
         "/v1/drift",
         &["sync", "provider", "collection"],
@@ -60,7 +58,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
         for (state, _) in &counts {
             if rows.items.len() < WORST && *state != SyncState::InSync.as_str() {
                 rows.items.extend(
-                    list::<FullHealth>(visitor, "/v1/drift", &[], &[("sync", state)])
+                    list::<ResourceHealth>(visitor, "/v1/drift", &[], &[("sync", state)])
                         .await?
                         .items,
                 );
@@ -141,10 +139,9 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
 }
 
 pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
-    let health: &FullHealth = &visitor
+    let it: &ResourceHealth = &visitor
         .get(&format!("/v1/resources/{}/health", encoded(name)), &[])
         .await?;
-    let it = &health.base;
     let evidence: Option<Page<AuditRecord>> = visitor
         .try_get("/v1/audit", &[("id", name), ("page_size", "20")])
         .await;
@@ -152,7 +149,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
         f: &Frame::new(visitor, "Drift", name).await.every(5),
         evidence: evidence.map(|page| page.items).unwrap_or_default(),
         actions: actions(visitor, it),
-        state: health.state(),
+        state: it.state(),
         it,
     })
 }

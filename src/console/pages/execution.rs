@@ -2,9 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{
-    Attempt, Execution, ExecutionAdded, ExecutionState, Explanation, FullExecution, Json,
-};
+use punctual_wire::v1::Execution;
+use punctual_wire::{Attempt, ExecutionState, Explanation, Json};
 use serde_json::Value;
 
 use super::log::Log;
@@ -18,7 +17,6 @@ use crate::visitor::{Refused, Visitor};
 struct Page<'a> {
     f: &'a Frame,
     it: Execution,
-    added: ExecutionAdded,
     explained: Option<Explanation>,
     progress: Option<Progress>,
     /// `None` if the page has no log; otherwise the log, or why it cannot be read.
@@ -30,16 +28,14 @@ struct Page<'a> {
 
 pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
     let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
-    let FullExecution {
-        base: it, added, ..
-    } = visitor.get(&path, &[]).await?;
+    let it: Execution = visitor.get(&path, &[]).await?;
     let explained = match it.state.is_final() {
         true => None,
         false => visitor.try_get(&format!("{path}:explain"), &[]).await,
     };
     // A token without the payload permission gets the basic view. Asking anyway would add a denial to the audit log.
     let log = if visitor.is_refresh()
-        || added.each.is_some()
+        || it.each.is_some()
         || (it.state.is_final() && it.attempts.is_empty())
     {
         None
@@ -58,7 +54,6 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
         actions: actions(visitor, it.state, [("tenant", tenant), ("execution", id)]),
         progress: Progress::of(&it.progress).filter(|_| it.state != ExecutionState::Succeeded),
         it,
-        added,
         explained,
         log,
         attempt: visitor.param("attempt").unwrap_or_default(),

@@ -3,7 +3,7 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::time::{Timestamp, duration};
-use punctual_wire::FullExecution;
+use punctual_wire::v1::Execution;
 
 use super::across::{self, Part};
 use super::{List, drawn};
@@ -45,7 +45,7 @@ const STATES: [(&str, &str); 10] = [
 #[template(path = "executions.html")]
 struct All<'a> {
     f: &'a Frame,
-    list: List<Part<FullExecution>>,
+    list: List<Part<Execution>>,
     invalid: Option<String>,
     state: &'a str,
     states: Vec<(&'a str, &'a str)>,

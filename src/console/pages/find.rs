@@ -2,7 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Execution, FullSchedule, Json};
+use punctual_wire::Json;
+use punctual_wire::v1::{Execution, Schedule};
 
 use super::across::{self, Part};
 use super::{List, drawn, of_tenant};
@@ -53,7 +54,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 struct Results<'a> {
     f: &'a Frame,
     part: &'a str,
-    schedules: List<Part<FullSchedule>>,
+    schedules: List<Part<Schedule>>,
     executions: List<Part<Execution>>,
 }
 

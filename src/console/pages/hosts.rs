@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Batch, BatchMember, Host, Page, Token};
+use punctual_wire::v1::Token;
+use punctual_wire::{Batch, BatchMember, Host, Page};
 
 use super::across::{self, Part};
 use super::{List, drawn, of_tenant};

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Operation, OperationState};
+use punctual_wire::OperationState;
+use punctual_wire::v1::Operation;
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};

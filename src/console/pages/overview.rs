@@ -3,8 +3,9 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::width;
+use punctual_wire::v1::Token;
 use punctual_wire::{
-    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Token, Upcoming,
+    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Upcoming,
     UpcomingOccurrences,
 };
 

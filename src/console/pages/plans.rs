@@ -2,7 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Extended, Plan, PlanChange, PlanDecision, PlanHealth, PlanStatus};
+use punctual_wire::v1::Plan;
+use punctual_wire::{PlanChange, PlanDecision, PlanStatus};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
@@ -10,16 +11,16 @@ use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
 /// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
-fn state(plan: &Extended<Plan, PlanHealth>) -> &str {
-    let outcome = plan.added.outcome.as_deref().filter(|it| *it != "healthy");
-    outcome.unwrap_or(plan.base.status.as_str())
+fn state(plan: &Plan) -> &str {
+    let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
+    outcome.unwrap_or(plan.status.as_str())
 }
 
 #[derive(Template)]
 #[template(path = "plans.html")]
 struct All<'a> {
     f: &'a Frame,
-    list: List<Extended<Plan, PlanHealth>>,
+    list: List<Plan>,
 }
 
 pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
@@ -61,8 +62,7 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
 
 pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
     let path = format!("/v1/plans/{}", encoded(name));
-    let plan: &Extended<Plan, PlanHealth> = &visitor.get(&path, &[]).await?;
-    let it = &plan.base;
+    let it: &Plan = &visitor.get(&path, &[]).await?;
     // Its buttons depend on who looks, and refreshes are shared.
     let f = &Frame::new(visitor, "Plans", format!("Plan {}", it.plan_id))
         .await
@@ -87,7 +87,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
             .collect(),
         f,
         it,
-        state: state(plan),
+        state: state(it),
         is_own,
     })
 }

@@ -2,10 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{
-    Explanation, Extended, Queue, QueueStats, QueueStatsAdded, QueueStatus, Tenant, TenantStatus,
-    TenantUsage, Worker,
-};
+use punctual_wire::v1::QueueStats;
+use punctual_wire::{Explanation, Queue, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
@@ -39,7 +37,7 @@ struct One<'a> {
     f: &'a Frame,
     queue: Queue,
     status: QueueStatus,
-    stats: Extended<QueueStats, QueueStatsAdded>,
+    stats: QueueStats,
     explained: Option<Explanation>,
     actions: Vec<Button>,
 }

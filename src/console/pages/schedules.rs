@@ -3,12 +3,11 @@
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
+use punctual_wire::v1::{Execution, Generation, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
-    Execution, ExecutionState, Explanation, Extended, FullOccurrence, FullSchedule, Generation,
-    Json, NextOccurrences, Page, Preview, PreviewResult, Schedule, ScheduleAdded, ScheduleDay,
-    ScheduleDays, ScheduleState, ScheduleStatus,
+    ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult, ScheduleDay,
+    ScheduleDays, ScheduleState,
 };
-use serde::Deserialize;
 
 use super::across::{self, Part};
 use super::chain::{Drawing, rule_in_short};
@@ -45,8 +44,8 @@ impl Row {
         format!("{} of {} succeeded", well.count(), recent.len())
     }
 
-    fn of(full: FullSchedule) -> Self {
-        let (rule, mut schedule) = (rule_in_short(&full), full.base);
+    fn of(mut schedule: Schedule) -> Self {
+        let rule = rule_in_short(&schedule);
         let status = schedule.status.take().unwrap_or_default();
         Self {
             name: schedule.schedule_id.clone().unwrap_or_default(),
@@ -114,7 +113,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     drawn(&All {
         f,
         new: across::in_each_tenant(visitor, f, "createSchedule"),
-        list: found.map(|part: Part<FullSchedule>| Part {
+        list: found.map(|part: Part<Schedule>| Part {
             tenant: part.tenant,
             items: part.items.into_iter().map(Row::of).collect(),
             more: part.more,
@@ -201,7 +200,7 @@ struct One<'a> {
     description: String,
     coming: Vec<Coming>,
     changes: Vec<punctual_wire::ZoneChange>,
-    history: Page<FullOccurrence>,
+    history: Page<OccurrenceRecord>,
     has_parents: bool,
     chain: Option<Drawing>,
     grid: Option<Grid>,
@@ -221,20 +220,19 @@ fn work_of(schedule: &Schedule) -> Option<Json> {
 
 pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, Refused> {
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
-    let schedule: FullSchedule = visitor.get(&path, &[]).await?;
-    let (base, added) = (&schedule.base, &schedule.added);
-    let payload = work_of(base);
-    let settings = settings(base, added);
-    let (description, changes, coming) = match &added.after_schedules {
+    let schedule: Schedule = visitor.get(&path, &[]).await?;
+    let payload = work_of(&schedule);
+    let settings = settings(&schedule);
+    let (description, changes, coming) = match &schedule.after_schedules {
         Some(parents) => (
-            format!("Runs {}", words::after(parents, added.run_if)),
+            format!("Runs {}", words::after(parents, schedule.run_if)),
             Vec::new(),
             Vec::new(),
         ),
-        None => coming(visitor, base, &path).await,
+        None => coming(visitor, &schedule, &path).await,
     };
-    let has_parents = added.after_schedules.is_some();
-    let grid = match added.each {
+    let has_parents = schedule.after_schedules.is_some();
+    let grid = match schedule.each {
         Some(_) => Grid::read(visitor, tenant, name).await,
         None => None,
     };
@@ -343,26 +341,27 @@ async fn coming(
 }
 
 /// The definition, by the names that forms, the command line and the API share. What is not set is left out.
-fn settings(schedule: &Schedule, added: &ScheduleAdded) -> Vec<(&'static str, String)> {
+fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
     let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
     let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
     let rows = [
-        shown("rule", Json::from_value(&schedule.rule)).filter(|_| added.after_schedules.is_none()),
-        added
+        shown("rule", Json::from_value(&schedule.rule))
+            .filter(|_| schedule.after_schedules.is_none()),
+        schedule
             .after_schedules
             .as_ref()
-            .map(|parents| ("runs", words::after(parents, added.run_if))),
-        added
+            .map(|parents| ("runs", words::after(parents, schedule.run_if))),
+        schedule
             .each
             .as_ref()
             .map(|each| ("runs on", format!("every {each}"))),
         shown(
             "maximum hosts at a time",
-            Json::from_value(&added.max_parallel),
+            Json::from_value(&schedule.max_parallel),
         ),
         shown(
             "stop after failed hosts",
-            Json::from_value(&added.max_failures),
+            Json::from_value(&schedule.max_failures),
         ),
         shown("kind", Json::from_value(&schedule.kind)),
         shown("queue", Json::from_value(&schedule.queue)),
@@ -417,14 +416,6 @@ fn brief(json: &Json) -> String {
     shown.collect::<Vec<_>>().join("\n")
 }
 
-/// The fields of a generation's schedule that [`Generation`] lacks.
-#[derive(Deserialize)]
-struct GenerationAdded {
-    schedule: ScheduleAdded,
-}
-
-type FullGeneration = Extended<Generation, GenerationAdded>;
-
 /// An earlier definition, with what was other than now.
 struct Version {
     generation: Generation,
@@ -446,12 +437,12 @@ pub(super) async fn versions(
     name: &str,
 ) -> Result<Reply, Refused> {
     let path = of_tenant(tenant, &format!("schedules/{}/generations", encoded(name)));
-    let page: Page<FullGeneration> = visitor
+    let page: Page<Generation> = visitor
         .get(&path, &[("view", "full"), ("page_size", "100")])
         .await?;
-    let with_payload = |item: &FullGeneration| {
-        let schedule = &item.base.schedule;
-        let mut all = settings(schedule, &item.added.schedule);
+    let with_payload = |item: &Generation| {
+        let schedule = &item.schedule;
+        let mut all = settings(schedule);
         all.extend(
             schedule
                 .description
@@ -462,8 +453,8 @@ pub(super) async fn versions(
         all
     };
     let now = page.items.first().map(with_payload).unwrap_or_default();
-    let version = |item: FullGeneration| {
-        let (then, item) = (with_payload(&item), item.base);
+    let version = |item: Generation| {
+        let then = with_payload(&item);
         let gone = now
             .iter()
             .filter(|(name, _)| then.iter().all(|(n, _)| n != name));

@@ -10,7 +10,8 @@ use punctual_api::access::Credential;
 use punctual_api::reply::Reply;
 use punctual_oidc::{Attempt, loopback_port};
 use punctual_validate::query::percent_decode;
-use punctual_wire::{NewToken, RedeemCode, SsoProvider};
+use punctual_wire::v1::NewToken;
+use punctual_wire::{RedeemCode, SsoProvider};
 
 /// How long a person has to sign in.
 const ATTEMPT_SECONDS: u64 = 600;

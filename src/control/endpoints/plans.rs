@@ -16,7 +16,7 @@ use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
 use punctual_state::control::Registry;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// A repeat is known by the plan's hash, so there is no idempotency key.
 fn write(
@@ -38,8 +38,8 @@ pub(crate) fn routes() -> Vec<Route> {
     let plans = |route: Route| {
         route
             .adds_work()
-            .gives::<wire::Plan>(201, "The plan was stored; no object has changed.")
-            .gives::<wire::Plan>(
+            .gives::<v1::Plan>(201, "The plan was stored; no object has changed.")
+            .gives::<v1::Plan>(
                 200,
                 "The plan is empty or this is a dry run, so it was not stored.",
             )
@@ -64,9 +64,9 @@ pub(crate) fn routes() -> Vec<Route> {
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
             .param("collection", "string", "Only items of this collection.")
-            .gives_page::<wire::Plan>("A page."),
+            .gives_page::<v1::Plan>("A page."),
         read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
-            .gives::<wire::Plan>(200, "The plan, without its changes.")
+            .gives::<v1::Plan>(200, "The plan, without its changes.")
             .refuses(&[Code::PlanNotFound]),
         read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes), "Lists the changes of a plan, in the order in which they are applied.")
             .lists()
@@ -139,7 +139,7 @@ fn decisions() -> [Route; 4] {
     ];
     rows.map(|row| {
         row.takes::<wire::PlanDecision>()
-            .gives::<wire::Plan>(200, "The plan.")
+            .gives::<v1::Plan>(200, "The plan.")
     })
 }
 
@@ -164,7 +164,7 @@ async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     created(&create_plan(&api, &call, source).await?)
 }
 
-fn created(plan: &wire::Plan) -> Result<Reply, Error> {
+fn created(plan: &v1::Plan) -> Result<Reply, Error> {
     Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)
 }
 

@@ -21,7 +21,7 @@ use punctual_model::command::provider::SteerResource;
 use punctual_state::control::Registry;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, Json, ResourceAction, SyncState};
+use punctual_wire::{self as wire, Json, ResourceAction, SyncState, v1};
 
 pub(crate) fn routes() -> Vec<Route> {
     let report = |pattern, id, handler: Handler, summary| {
@@ -38,7 +38,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(step),
             "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
         )
-        .takes::<wire::StepReport>()
+        .takes::<v1::StepReport>()
         .gives::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
         report(
             "/v1/queues/{queue}/scans:report",
@@ -46,7 +46,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(scan),
             "Used by a provider's worker to report all of the provider's jobs.",
         )
-        .takes::<wire::ScanReport>()
+        .takes::<v1::ScanReport>()
         .gives::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
         report(
             "/v1/queues/{queue}/scans:request",
@@ -69,7 +69,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .writes()
         .needs(Right::Operate)
         .takes::<wire::SteerResource>()
-        .gives::<wire::ResourceHealth>(200, "Its health.")
+        .gives::<v1::ResourceHealth>(200, "Its health.")
         .refuses(&[
             Code::ResourceNotFound,
             Code::ResourceBusy,
@@ -102,7 +102,7 @@ fn reads() -> [Route; 5] {
             "Lists the jobs without a manifest that the last complete scan found.",
         )
         .lists()
-        .gives_page::<wire::ProviderJob>("A page.")
+        .gives_page::<v1::ProviderJob>("A page.")
         .refuses(&[Code::ResourceNotFound]),
         read(
             "/v1/drift",
@@ -118,21 +118,21 @@ fn reads() -> [Route; 5] {
             "string",
             "One value of `health`, or `all`. Default: every resource whose `health` is not `in_sync`.",
         )
-        .gives_page::<wire::ResourceHealth>("A page."),
+        .gives_page::<v1::ResourceHealth>("A page."),
         read(
             "/v1/drift:summary",
             "getControlSummary",
             handler!(summary),
             "Shows counts of drifted resources, pending operations and plans that are waiting for approval.",
         )
-        .gives::<wire::ControlSummary>(200, "The counts."),
+        .gives::<v1::ControlSummary>(200, "The counts."),
         read(
             "/v1/resources/{resource}/health",
             "getResourceHealth",
             handler!(health),
             "Shows whether a resource matches its manifest.",
         )
-        .gives::<wire::ResourceHealth>(200, "Its health.")
+        .gives::<v1::ResourceHealth>(200, "Its health.")
         .refuses(&[Code::ResourceNotFound]),
     ]
 }
@@ -203,7 +203,7 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     .health(&spec)?;
     if let Some((row, evaluation)) = evaluated {
-        repairs::preview(row, evaluation, &mut health.base);
+        repairs::preview(row, evaluation, &mut health);
     }
     Ok(Reply::json(200, &health)?
         .at_index(done.index)
@@ -258,7 +258,7 @@ async fn unmanaged(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .into_iter()
             .filter_map(|entry| {
                 let job = entry.unmanaged?;
-                let shown = wire::ProviderJob {
+                let shown: v1::ProviderJob = wire::Fields::<v1::ProviderJob> {
                     name: entry.name.clone(),
                     spec: if call.rights.sees_payloads() {
                         Json::from_stored(job.spec.as_bytes())
@@ -270,8 +270,11 @@ async fn unmanaged(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                     fence: job.fence,
                     problem: job.problem,
                     duplicate: Some(job.duplicate),
-                    ..wire::ProviderJob::default()
-                };
+                    changed_at: None,
+                    last_run_at: None,
+                    runs: None,
+                }
+                .into();
                 Some((entry.name, shown))
             });
         page_of(&query, jobs)
@@ -306,7 +309,7 @@ async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             |spec, health| {
                 if query
                     .filter("provider")
-                    .is_none_or(|name| name == health.base.provider)
+                    .is_none_or(|name| name == health.provider)
                     && query
                         .filter("sync")
                         .map_or(health.state() != SyncState::InSync.as_str(), |word| {

@@ -17,21 +17,13 @@ use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id}
 use punctual_model::provider::{PastOperation, StepStatus};
 use punctual_state::control::Registry;
 use punctual_state::desired::rules::in_effect;
-use punctual_validate::additions;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 const TESTED_PLANS: u32 = 20;
 /// Versions of deleted resources in one history.
 const ARCHIVED_SHOWN: usize = 100;
-
-/// The fields that [`wire::TestPolicy`] does not have.
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct TestAdded {
-    spec: policy::Added,
-}
 
 pub(crate) fn routes() -> Vec<Route> {
     let read = |pattern, id, handler: Handler, summary| {
@@ -74,7 +66,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Lists policies, including versions that take effect later.",
         )
         .lists()
-        .gives_page::<wire::PolicyVersion>("A page."),
+        .gives_page::<v1::PolicyVersion>("A page."),
         // For admins, who write policies: globs of commands would let others guess payloads.
         Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
             .says(
@@ -83,7 +75,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .reads()
             .needs(Right::Administer)
-            .takes::<wire::TestPolicy>()
+            .takes::<v1::TestPolicy>()
             .gives::<wire::TestedPlans>(200, "The policy's findings for each plan."),
     ]
 }
@@ -188,7 +180,6 @@ async fn operations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let latest = onlooker
         .health(&spec)?
-        .base
         .operation
         .map(|shown| PastOperation {
             number: row.operation.number,
@@ -217,10 +208,10 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let state = api.state(&call).registry().state()?;
     let all = state.policies.values().flat_map(|versions| {
         versions.iter().rev().map(move |row| {
-            let spec: wire::PolicySpec = serde_json::from_str(&row.spec).unwrap_or_default();
+            let spec: v1::PolicySpec = serde_json::from_str(&row.spec).unwrap_or_default();
             let is_replaced =
                 in_effect(versions, now).is_some_and(|other| other.version > row.version);
-            let shown = wire::PolicyVersion {
+            let shown: v1::PolicyVersion = wire::Fields::<v1::PolicyVersion> {
                 policy_id: row.policy_id.clone(),
                 version: row.version,
                 status: if is_replaced {
@@ -231,25 +222,20 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 effective_at: row.effective_at.into(),
                 scope: spec.scope.unwrap_or_default(),
                 rules: spec.rules.unwrap_or_default(),
-            };
-            let mut shown = serde_json::to_value(shown).unwrap_or_default();
-            let added: policy::Added = serde_json::from_str(&row.spec).unwrap_or_default();
-            added.merge_into(&mut shown)?;
-            Ok((
+            }
+            .into();
+            (
                 format!("{} {}", row.policy_id, descending(row.version)),
                 shown,
-            ))
+            )
         })
     });
-    let all: Vec<_> = all.collect::<Result<_, Error>>()?;
-    page_of(&query, all.into_iter())
+    page_of(&query, all)
 }
 
 /// Each plan is judged at the time when it was made, and against its collection as that is now.
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let fields = ["/spec/scope/operations", "/spec/rules/waves"];
-    let (body, added): (wire::TestPolicy, TestAdded) =
-        additions::read(&call.request.body, &fields)?;
+    let body: v1::TestPolicy = call.body()?;
     let mut issues = Issues::default();
     let last = issues.count(
         &At::Root.key("last"),
@@ -257,17 +243,9 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &limits::TESTED_PLANS,
     );
     issues.finish()?;
-    let spec = wire::PolicySpec {
-        status: None,
-        effective_at: None,
-        ..body.spec
-    };
-    let version = policy::version(
-        &At::Root.key("spec"),
-        "",
-        (spec, added.spec),
-        &active_zones(&api),
-    )?;
+    let mut spec = body.spec;
+    (spec.status, spec.effective_at) = (None, None);
+    let version = policy::version(&At::Root.key("spec"), "", spec, &active_zones(&api))?;
     let state = ControlState {
         policies: [(String::new(), vec![version])].into(),
         ..ControlState::default()

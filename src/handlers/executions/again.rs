@@ -12,7 +12,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Outcome;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 pub(super) fn routes() -> Vec<Route> {
     const REPLAY: &[Code] = &[
@@ -50,8 +50,8 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .adds_work()
         .may_take::<wire::Replay>()
-        .gives::<wire::Execution>(201, "The new execution; `replay_of` names the original.")
-        .gives::<wire::Execution>(200, "The existing replay, or the result of a dry run.")
+        .gives::<v1::Execution>(201, "The new execution; `replay_of` names the original.")
+        .gives::<v1::Execution>(200, "The existing replay, or the result of a dry run.")
         .refuses(REPLAY),
         act(
             "/v1/tenants/{tenant}/executions/{execution}:retry_now",
@@ -61,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .conditional()
         .may_take::<wire::RetryNow>()
-        .gives::<wire::Execution>(200, "The execution; `X-Outcome` says whether it changed.")
+        .gives::<v1::Execution>(200, "The execution; `X-Outcome` says whether it changed.")
         .refuses(MOVE),
         act(
             "/v1/tenants/{tenant}/executions/{execution}:reschedule",
@@ -71,7 +71,7 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .conditional()
         .takes::<wire::Reschedule>()
-        .gives::<wire::Execution>(200, "The execution; `X-Outcome` says whether it changed.")
+        .gives::<v1::Execution>(200, "The execution; `X-Outcome` says whether it changed.")
         .refuses(MOVE),
     ]
 }

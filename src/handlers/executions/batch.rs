@@ -21,7 +21,7 @@ use punctual_base::ids::TenantId;
 use punctual_model::command::outcome::{Refusal, Written};
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// Reading more executions back than this would hold up the other requests of a serving thread.
 const INLINE_READS_MAX: usize = 100;
@@ -50,13 +50,13 @@ pub(super) fn route() -> Route {
     )
     .writes()
     .adds_work()
-    .takes::<wire::KeyedBatch>()
-    .gives::<wire::KeyedResults>(200, "One result for each item, in request order.")
+    .takes::<v1::SubmitBatch>()
+    .gives::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
     .refuses(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut body: wire::KeyedBatch = call.body()?;
+    let mut body: v1::SubmitBatch = call.body()?;
     let count = body.items.len();
     check_lengths(&body)?;
     let purpose = api.purpose(&call, None)?;
@@ -117,7 +117,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     })
 }
 
-fn check_lengths(body: &wire::KeyedBatch) -> Result<(), Error> {
+fn check_lengths(body: &v1::SubmitBatch) -> Result<(), Error> {
     let count = body.items.len();
     let mut issues = Issues::default();
     issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
@@ -158,9 +158,9 @@ fn response(
 ) -> Result<Reply, Error> {
     let read = |done: &Done| shown_after(api, call, (tenant, &submitted(done)?.1), done);
     let mut runs = Runs::new(results, &shown.alike);
-    let mut accepted = |at: usize, done: &Done| -> Result<wire::KeyedResult, Error> {
+    let mut accepted = |at: usize, done: &Done| -> Result<v1::SubmitResult, Error> {
         let (written, id) = submitted(done)?;
-        let mut item = wire::KeyedResult::default();
+        let mut item = v1::SubmitResult::default();
         item.execution_id = call.told_id(&id);
         item.outcome = Some(written_word(written).to_owned());
         item.result.status = match written {
@@ -170,14 +170,14 @@ fn response(
         item.replayed = (shown.replays && done.is_replayed).then_some(true);
         if shown.executions {
             let (execution, revision) = read(done)?;
-            item.execution = Some(execution.base);
+            item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));
             let next = runs.after((at, revision), |done| Some(read(done).ok()?.1));
             (item.next_ids, item.next_revisions) = next.unzip();
         }
         Ok(item)
     };
-    let mut body = wire::KeyedResults::default();
+    let mut body = v1::SubmitBatchResult::default();
     let mut at = 0;
     while let Some(result) = results.get(at) {
         let item = match result {
@@ -195,8 +195,8 @@ fn response(
     })
 }
 
-fn rejected(error: &Error) -> wire::KeyedResult {
-    let mut item = wire::KeyedResult::default();
+fn rejected(error: &Error) -> v1::SubmitResult {
+    let mut item = v1::SubmitResult::default();
     item.result = wire::ItemStatus {
         status: error.code.status(),
         problem: Some(error.to_wire("")),

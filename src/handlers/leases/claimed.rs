@@ -2,27 +2,13 @@
 //!
 //! Invariant: a lease without parents or a batch causes no read here.
 
-use serde::Serialize;
-
 use punctual_api::Api;
-use punctual_api::logs::write;
 use punctual_api::reply::Reply;
 use punctual_model::command::outcome::Granted;
 use punctual_model::execution::Execution;
 use punctual_validate::convert::batch::batch_out;
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, Json, limits};
-
-/// [`wire::ClaimResult`] with the added fields of its leases.
-#[derive(Serialize)]
-struct Response {
-    leases: Vec<wire::Extended<wire::Lease, wire::LeaseAdded>>,
-    reports: Vec<wire::ReportResult>,
-    replayed: bool,
-    drain: bool,
-    poll_after_ms: u64,
-    server_time: Option<wire::Instant>,
-}
+use punctual_wire::{self as wire, Json, limits, v1};
 
 /// The number of parents' executions that the response to these leases reads.
 pub(super) fn parent_count(granted: &[Granted]) -> usize {
@@ -38,48 +24,26 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
 /// `granted` has one item for each lease of `answer`.
 pub(super) fn reply(
     api: &Api,
-    answer: wire::ClaimResult,
+    mut answer: v1::ClaimResult,
     granted: &[Granted],
 ) -> Result<Reply, Error> {
-    let wire::ClaimResult {
-        leases,
-        reports,
-        replayed,
-        drain,
-        poll_after_ms,
-        server_time,
-    } = answer;
     let mut bytes_left = limits::CLAIM_BYTES.longest();
-    let mut extended = Vec::with_capacity(leases.len());
-    for (lease, granted) in leases.into_iter().zip(granted) {
-        let added = lease_added(api, &granted.execution, &mut bytes_left)?;
-        extended.push(wire::Extended::new(lease, added));
+    for (lease, granted) in answer.leases.iter_mut().zip(granted) {
+        add_links(api, lease, &granted.execution, &mut bytes_left)?;
     }
-    let response = Response {
-        leases: extended,
-        reports,
-        replayed,
-        drain,
-        poll_after_ms,
-        server_time,
-    };
-    let mut added = wire::ClaimResultAdded::default();
-    added.accepts_logs = api.replica.resident().cluster.level() >= write::LEVEL;
-    Reply::json(200, &wire::Extended::new(response, added))
+    Reply::json(200, &answer)
 }
 
 /// `bytes_left`: how much of parents' results the claim may still carry.
-fn lease_added(
+fn add_links(
     api: &Api,
+    lease: &mut v1::Lease,
     row: &Execution,
     bytes_left: &mut usize,
-) -> Result<wire::LeaseAdded, Error> {
-    let mut added = wire::LeaseAdded::default();
+) -> Result<(), Error> {
     if row.links.is_none() && row.awaited.is_none() {
-        return Ok(added);
+        return Ok(());
     }
-    added.batch_id = row.membership().map(|member| member.batch.to_string());
-    added.host = row.host().map(str::to_owned);
     let reader = api.replica.read();
     if let Some(id) = row
         .links
@@ -89,19 +53,23 @@ fn lease_added(
         let found = reader
             .batch(row.tenant, id)?
             .zip(reader.tenants.get(&row.tenant));
-        added.batch = found.map(|(batch, tenant)| Box::new(batch_out(&batch, &tenant.id)));
+        lease.batch = found.map(|(batch, tenant)| Box::new(batch_out(&batch, &tenant.id)));
     }
     for parent in reader.parent_results(row)? {
-        let mut shown = wire::ParentResult::default();
-        shown.schedule_id = parent.schedule.map(|id| id.to_string());
-        shown.execution_id = parent.execution.to_string();
-        shown.state = parent.state;
-        shown.truncated = parent.truncated || parent.result.len() > *bytes_left;
-        if !shown.truncated {
+        let truncated = parent.truncated || parent.result.len() > *bytes_left;
+        let mut result = Json::null();
+        if !truncated {
             *bytes_left -= parent.result.len();
-            shown.result = Json::from_stored(&parent.result);
+            result = Json::from_stored(&parent.result);
         }
-        added.parents.push(shown);
+        let shown = wire::Fields::<wire::ParentResult> {
+            schedule_id: parent.schedule.map(|id| id.to_string()),
+            execution_id: parent.execution.to_string(),
+            state: parent.state,
+            result,
+            truncated,
+        };
+        lease.parents.push(shown.into());
     }
-    Ok(added)
+    Ok(())
 }

@@ -93,7 +93,6 @@ pub(super) fn patch_of(name: &str) -> String {
 
 /// Makes the invariants true.
 pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
-    super::extended::merge(schemas);
     for (name, schema) in schemas.iter_mut() {
         walk(schema, &mut plain);
         mark_status(name, schema);

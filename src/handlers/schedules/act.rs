@@ -27,15 +27,7 @@ use punctual_validate::convert::operation::{Care, spec};
 use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
-
-/// [`wire::ResumeResult`] with all fields of the schedule.
-#[derive(serde::Serialize)]
-struct Resumed {
-    schedule: wire::FullSchedule,
-    caught_up: u64,
-    skipped: u64,
-}
+use punctual_wire::{self as wire, limits, v1};
 
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.schedule()?);
@@ -88,11 +80,12 @@ pub(super) async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Err(unexpected(&done.outcome));
     };
     let (schedule, revision) = shown_after(&api, &call, (&tenant, &id), &done)?;
-    let answer = Resumed {
+    let answer: v1::ResumeResult = wire::Fields::<v1::ResumeResult> {
         schedule,
         caught_up,
         skipped,
-    };
+    }
+    .into();
     Ok(Reply::json(200, &answer)?
         .etag(revision)
         .at_index(done.index)
@@ -120,10 +113,19 @@ pub(super) async fn trigger(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::Backfill = call.body()?;
+    let wire::Fields::<v1::Backfill> {
+        from,
+        to,
+        overlap,
+        reason,
+        rate,
+        ramp,
+        canary,
+        max_failed,
+    } = call.body::<v1::Backfill>()?.into();
     let mut issues = Issues::default();
     let root = At::Root;
-    let (from, to) = (body.from.0, body.to.0);
+    let (from, to) = (from.0, to.0);
     let now = api.leader.now().shown();
     if to > now {
         let detail =
@@ -134,10 +136,10 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
         issues.add(&root.key("from"), "invalid", "is not before /to");
     }
     let care = Care {
-        rate: body.rate,
-        ramp: body.ramp,
-        canary: body.canary,
-        max_failed: body.max_failed,
+        rate,
+        ramp,
+        canary,
+        max_failed,
     };
     let (tenant, id) = (call.tenant()?, call.schedule()?);
     let selection = Selection {
@@ -149,7 +151,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     let range = BackfillRange {
         from,
         to,
-        overlap: body.overlap.map(overlap_kind),
+        overlap: overlap.map(overlap_kind),
         skip_succeeded: call.flag("skip_succeeded")?,
     };
     wanted.range = Some(range);
@@ -169,7 +171,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     };
     let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
     let found = found.await?;
-    let purpose = api.purpose(&call, body.reason)?;
+    let purpose = api.purpose(&call, reason)?;
     let done =
         actions::operations::begin_operation(&api, &call, &tenant, (wanted, &found), &purpose);
     began_reply(&api, &call, &done.await?, found)

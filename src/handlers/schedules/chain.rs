@@ -214,15 +214,16 @@ impl Walk<'_> {
             return Ok(());
         };
         if let Some(row) = Listing::of(&self.api.replica).ledger_at(self.tenant, id, at)? {
-            let wire::Extended { base, added, .. } = ledger_out(&row);
+            let record = ledger_out(&row);
             node.state = Some(
-                base.state
+                record
+                    .state
                     .map_or("skipped", |state| state.as_str())
                     .to_owned(),
             );
-            node.execution_id = base.execution_id;
-            node.reason = added.parent_reason.or(base.reason);
-            node.blocked_by.extend(added.parent);
+            node.execution_id = record.execution_id;
+            node.reason = record.parent_reason.or(record.reason);
+            node.blocked_by.extend(record.parent);
         }
         Ok(())
     }

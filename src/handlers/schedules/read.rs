@@ -28,7 +28,7 @@ use punctual_validate::convert::{schedule_name, tenant as tenant_name};
 use punctual_validate::defaults;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 pub(super) async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (shown, revision) = read_schedule(&api, &call, &call.tenant()?, &call.schedule()?)?;
@@ -128,7 +128,7 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let tenant = owner.id.clone();
             drop(reader);
             let view = view_schedule(api, &call, &tenant, (&row, &status));
-            let shown = view.show(&status, total_open(&status), true).base;
+            let shown = view.show(&status, total_open(&status), true);
             occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
                 wire::Upcoming {
                     tenant: tenant.to_string(),
@@ -257,16 +257,6 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     Reply::json(200, &page.await?)
 }
 
-/// [`wire::Generation`] with all fields of the schedule.
-#[derive(serde::Serialize)]
-struct Generation {
-    generation: u64,
-    current: bool,
-    since: wire::Instant,
-    revision: String,
-    schedule: wire::FullSchedule,
-}
-
 pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let (tenant, id) = (call.tenant()?, call.schedule()?);
@@ -280,13 +270,13 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         let is_first = query.position.is_none();
         let items = found.items.iter().enumerate().map(|(i, row)| {
             let queue = queue_name_of(&resident, row.queue);
-            Generation {
+            v1::Generation::from(wire::Fields::<v1::Generation> {
                 generation: row.generation,
                 current: is_first && i == 0,
-                since: row.updated_at.into(),
+                since: Some(row.updated_at.into()),
                 revision: row.revision.to_string(),
                 schedule: definition_out(row, &tenant, queue, !query.is_full),
-            }
+            })
         });
         Ok(wire::Page {
             items: items.collect(),
@@ -301,16 +291,14 @@ const OPEN: u8 = b'o';
 /// First byte of a position in the ledger.
 const ENDED: u8 = b'f';
 
-fn open_record(found: &punctual_state::reader::Found) -> Option<wire::FullOccurrence> {
+fn open_record(found: &punctual_state::reader::Found) -> Option<v1::OccurrenceRecord> {
     let row = found.execution();
     let occurrence = row.occurrence.as_ref()?;
     let at = occurrence.nominal_at.unwrap_or(row.created_at);
-    let record = wire::OccurrenceRecord {
-        execution_id: Some(row.id.to_string()),
-        state: Some(found.state()),
-        ..created_out(row.cause, occurrence.incarnation, at)
-    };
-    Some(wire::Extended::new(record, Default::default()))
+    let mut record = created_out(row.cause, occurrence.incarnation, at);
+    record.execution_id = Some(row.id.to_string());
+    record.state = Some(found.state());
+    Some(record)
 }
 
 pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -15,10 +15,9 @@ use punctual_api::reply::Reply;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Outcome;
-use punctual_validate::body::{ScheduleBody, ScheduleItems};
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// What a `PUT` or a patch asks for. `expect` comes with whether it is no more than the revision inside the body.
 fn put_of(
@@ -48,9 +47,9 @@ fn put_of(
 }
 
 pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let ScheduleBody(body) = call.body()?;
-    let expect = call.expect(body.base.revision.as_deref())?;
-    let of_body = body.base.revision.is_some() && call.expect(None)? == Expect::Any;
+    let body: v1::Schedule = call.body()?;
+    let expect = call.expect(body.revision.as_deref())?;
+    let of_body = body.revision.is_some() && call.expect(None)? == Expect::Any;
     let purpose = api.purpose(&call, None)?;
     let body = Body::Whole(Box::new(body));
     let put = put_of(&call, body, (expect, of_body), purpose)?;
@@ -90,7 +89,7 @@ pub(super) fn shown_after(
     call: &Call,
     (tenant, id): (&TenantId, &ScheduleId),
     done: &Done,
-) -> Result<(wire::FullSchedule, Revision), Error> {
+) -> Result<(v1::Schedule, Revision), Error> {
     let written = match done.outcome {
         Outcome::Schedule {
             generation,
@@ -105,32 +104,30 @@ pub(super) fn shown_after(
         (Err(error), Outcome::Schedule { revision, .. })
             if error.code == Code::ScheduleNotFound =>
         {
-            let bare = wire::Schedule {
-                schedule_id: Some(id.to_string()),
-                tenant: Some(tenant.to_string()),
-                revision: Some(revision.to_string()),
-                ..wire::Schedule::default()
-            };
-            Ok((wire::Extended::new(bare, Default::default()), *revision))
+            let mut bare = v1::Schedule::default();
+            bare.schedule_id = Some(id.to_string());
+            bare.tenant = Some(tenant.to_string());
+            bare.revision = Some(revision.to_string());
+            Ok((bare, *revision))
         }
         (shown, _) => shown,
     }
 }
 
 pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
-    let ScheduleBody(body) = call.body()?;
+    let body: v1::Schedule = call.body()?;
     let mut issues = Issues::default();
     let root = At::Root;
-    if body.base.revision.is_some() {
+    if body.revision.is_some() {
         let detail = "a new schedule has no revision yet; use PUT to change an existing schedule";
         issues.add(&root.key("revision"), "invalid", detail);
     }
-    if let Some(id) = &body.base.schedule_id {
+    if let Some(id) = &body.schedule_id {
         punctual_validate::convert::schedule_name(&mut issues, &root.key("schedule_id"), id);
     }
     issues.finish()?;
     let purpose = api.purpose(&call, None)?;
-    let id = match &body.base.schedule_id {
+    let id = match &body.schedule_id {
         Some(id) => id.clone(),
         // The same key mints the same name, so that a repeat finds the first one.
         None => match purpose.key {
@@ -143,7 +140,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
         },
     };
     call.path.insert("schedule", id);
-    let is_drawn = body.base.schedule_id.is_none() && purpose.key.is_none();
+    let is_drawn = body.schedule_id.is_none() && purpose.key.is_none();
     let body = Body::Whole(Box::new(body));
     let put = put_of(&call, body, (Expect::Absent, false), purpose)?;
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
@@ -151,13 +148,13 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
     if is_drawn && call.rehearsal.is_some() {
         // The write will draw another.
-        shown.0.base.schedule_id = None;
+        shown.0.schedule_id = None;
     }
     written_reply(&done, &shown)
 }
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: ScheduleItems = call.body()?;
+    let body: v1::ScheduleBatch = call.body()?;
     let mut issues = Issues::default();
     let root = At::Root;
     issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
@@ -169,7 +166,6 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let warnings = warnings_about_items(
         &api,
         body.items.iter().map(|item| {
-            let item = &item.0.base;
             let name = item.schedule_id.as_deref().unwrap_or_default();
             (tenant.as_str(), name, Requests::of_schedule(item))
         }),

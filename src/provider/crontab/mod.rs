@@ -23,9 +23,8 @@ use daemon::{Daemon, is_plain};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
-use punctual_wire::{
-    Extended, FullJob, Json, Mutation, ProviderJob, ProviderJobAdded, SendOutcome, SendResult,
-};
+use punctual_wire::v1::ProviderJob;
+use punctual_wire::{Fields, Json, Mutation, SendOutcome, SendResult};
 use text::{Job, Marker, Spec, Text};
 
 mod daemon;
@@ -170,7 +169,7 @@ impl Crontab {
                     first.duplicate = first.duplicate.or(is_read.then_some(true));
                 } else if is_read || self.is_latest(job) {
                     let marker = job.marker.as_ref();
-                    let seen = ProviderJob {
+                    let seen: ProviderJob = Fields::<ProviderJob> {
                         name: job.name.clone(),
                         spec: Json::from_value(&job.spec)?,
                         enabled: job.enabled,
@@ -178,8 +177,12 @@ impl Crontab {
                         fence: marker.map(|marker| marker.fence),
                         changed_at: marker.map(|marker| marker.at),
                         problem: problem.clone().or_else(|| file.line_problem(job)),
-                        ..ProviderJob::default()
-                    };
+                        duplicate: None,
+                        last_run_at: None,
+                        // Cron keeps no run history.
+                        runs: None,
+                    }
+                    .into();
                     found.insert(job.name.clone(), seen);
                 }
             }
@@ -383,15 +386,12 @@ impl Adapter for Crontab {
         "crontab/1"
     }
 
-    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
+    fn read<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
         let name = name.map(str::to_owned);
-        // Cron keeps no run history.
-        let full = |job| Extended::new(job, ProviderJobAdded::default());
-        Box::pin(
-            self.blocking(move |this| {
-                Ok(this.jobs(name.as_deref())?.into_iter().map(full).collect())
-            }),
-        )
+        Box::pin(self.blocking(move |this| this.jobs(name.as_deref())))
     }
 
     fn watched(&self) -> Option<&Path> {

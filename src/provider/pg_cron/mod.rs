@@ -16,7 +16,8 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::{Adapter, JOBS_MAX, sent};
-use punctual_wire::{FullJob, Mutation, SendOutcome, SendResult};
+use punctual_wire::v1::ProviderJob;
+use punctual_wire::{Mutation, SendOutcome, SendResult};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -93,7 +94,10 @@ impl Adapter for PgCron {
         "pg_cron/1"
     }
 
-    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
+    fn read<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
         Box::pin(async move {
             let create = || async {
                 self.query(include_str!("table.sql"), &Value::Null)

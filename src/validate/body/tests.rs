@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use punctual_wire as wire;
+use punctual_wire::v1;
 
 fn refused(text: &str) -> Error {
-    read::<wire::Schedule>(text.as_bytes()).expect_err(text)
+    read::<v1::Schedule>(text.as_bytes()).expect_err(text)
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn reading_stops_at_the_bound_of_a_list() {
             "32",
         ),
     ] {
-        let error = read::<wire::SubmitBatch>(text.as_bytes()).unwrap_err();
+        let error = read::<v1::SubmitBatch>(text.as_bytes()).unwrap_err();
         assert_eq!(error.errors[0].pointer, pointer, "{error:?}");
         assert_eq!(error.errors[0].code, "too_long", "{error:?}");
         assert!(error.detail.contains(bound), "{error:?}");
@@ -79,7 +79,7 @@ fn reading_stops_at_the_bound_of_a_list() {
 #[test]
 fn places_inside_batches_carry_the_index() {
     let text = r#"{"items":[{"kind":"a"},{"kind":"b","prio":1}]}"#;
-    let error = read::<wire::SubmitBatch>(text.as_bytes()).unwrap_err();
+    let error = read::<v1::SubmitBatch>(text.as_bytes()).unwrap_err();
     assert_eq!(error.errors[0].pointer, "/items/1/prio");
 }
 
@@ -107,7 +107,7 @@ fn what_is_no_json_is_malformed() {
 #[test]
 fn a_payload_keeps_its_text() {
     let text = r#"{"payload": {"z": 1.10, "a": 12345678901234567890123} }"#;
-    let schedule: wire::Schedule = read(text.as_bytes()).unwrap();
+    let schedule: v1::Schedule = read(text.as_bytes()).unwrap();
     assert_eq!(
         schedule.payload.unwrap().text(),
         r#"{"z": 1.10, "a": 12345678901234567890123}"#
@@ -177,7 +177,7 @@ fn canonical_text_escapes_only_quotes_backslashes_and_control_characters() {
 proptest! {
     #[test]
     fn no_bytes_make_reading_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = read::<wire::Schedule>(&bytes);
+        let _ = read::<v1::Schedule>(&bytes);
         let _ = canonical(&bytes);
         let _ = merge_patch(b"{}", &bytes);
     }

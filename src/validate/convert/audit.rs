@@ -4,7 +4,7 @@ use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_model::history::AuditRecord;
 use punctual_state::audit::{Checked, hex};
 use punctual_state::reader::lists::Audited;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// Kinds of objects that records are about: the first half of an action.
 pub const OBJECTS: &[&str] = &[
@@ -74,16 +74,10 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
 }
 
 #[must_use]
-pub fn audit_out(
-    audited: &Audited,
-    sees_payloads: bool,
-) -> wire::Extended<wire::AuditRecord, wire::AuditRecordAdded> {
+pub fn audit_out(audited: &Audited, sees_payloads: bool) -> v1::AuditRecord {
     let record = &audited.record;
     let parts = parts_of(record);
-    let mut added = wire::AuditRecordAdded::default();
-    added.filter = split_target(record).1.map(str::to_owned);
-    added.detail = record.detail.clone().filter(|_| sees_payloads);
-    let base = wire::AuditRecord {
+    wire::Fields::<v1::AuditRecord> {
         at: record.at.into(),
         log_index: audited.token,
         actor: record.actor.as_str().to_owned(),
@@ -93,8 +87,10 @@ pub fn audit_out(
         id: parts.id.to_owned(),
         reason: record.reason.clone(),
         request_id: record.request_id.clone(),
-    };
-    wire::Extended::new(base, added)
+        filter: split_target(record).1.map(str::to_owned),
+        detail: record.detail.clone().filter(|_| sees_payloads),
+    }
+    .into()
 }
 
 #[must_use]

@@ -4,16 +4,14 @@ use crate::convert::schedule_name;
 use crate::issues::{At, Issues};
 use punctual_base::ids::ScheduleId;
 use punctual_base::rule::When;
-use punctual_model::execution::Execution;
 use punctual_model::host::{self, EachHost};
-use punctual_model::schedule::ScheduleSpec;
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// The rule of a chained schedule; `None` if the schedule has no parents.
-pub fn after(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Option<When> {
+pub fn after(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<When> {
     let place = at.key("after_schedules");
-    let Some(names) = &body.added.after_schedules else {
-        if body.added.run_if.is_some() {
+    let Some(names) = &body.after_schedules else {
+        if body.run_if.is_some() {
             let detail = "is valid only with after_schedules; name the parent schedules there, or remove run_if";
             issues.add(&at.key("run_if"), "invalid", detail);
         }
@@ -29,10 +27,10 @@ pub fn after(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Opt
         }
         schedules.extend(schedule_name(issues, &place, name));
     }
-    reject_times(issues, &at.key("rule"), &body.base.rule);
+    reject_times(issues, &at.key("rule"), &body.rule);
     Some(When::After {
         schedules,
-        run_if: body.added.run_if.unwrap_or_default(),
+        run_if: body.run_if.unwrap_or_default(),
     })
 }
 
@@ -64,12 +62,11 @@ fn reject_times(issues: &mut Issues, at: &At<'_>, rule: &wire::Rule) {
 }
 
 /// The settings of a schedule that runs on every host; `None` for other schedules.
-pub fn each(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Option<EachHost> {
-    let added = &body.added;
+pub fn each(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<EachHost> {
     let mut limit = |name: &str, value: Option<u32>, bound: &limits::Bound| {
         let place = at.key(name);
         let value = issues.count(&place, value?, bound);
-        if added.each.is_none() {
+        if body.each.is_none() {
             let detail =
                 format!("is valid only with \"each\": \"host\"; add that, or remove {name}");
             issues.add(&place, "invalid", detail);
@@ -77,17 +74,17 @@ pub fn each(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Opti
         Some(value)
     };
     let settings = EachHost {
-        max_parallel: limit("max_parallel", added.max_parallel, &limits::HOSTS_AT_ONCE),
-        max_failures: limit("max_failures", added.max_failures, &limits::HOST_FAILURES),
+        max_parallel: limit("max_parallel", body.max_parallel, &limits::HOSTS_AT_ONCE),
+        max_failures: limit("max_failures", body.max_failures, &limits::HOST_FAILURES),
     };
-    let label = added.each.as_deref()?;
+    let label = body.each.as_deref()?;
     if label != host::LABEL {
         let detail = format!(
             "{label:?} is not supported; use \"host\", and start each worker with the label host=NAME"
         );
         issues.add(&at.key("each"), "invalid", detail);
     }
-    let requires = body.base.requires.as_ref();
+    let requires = body.requires.as_ref();
     if requires.is_some_and(|labels| labels.contains_key(host::LABEL)) {
         let detail = "cannot be combined with the field `each`, which assigns one job to every host; select hosts by another label, such as role";
         issues.add(
@@ -97,33 +94,4 @@ pub fn each(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Opti
         );
     }
     Some(settings)
-}
-
-/// The added fields of a schedule.
-#[must_use]
-pub fn schedule_added(spec: &ScheduleSpec) -> wire::ScheduleAdded {
-    let mut added = wire::ScheduleAdded::default();
-    if let Some((parents, run_if)) = spec.rule.parents() {
-        added.after_schedules = Some(parents.iter().map(ToString::to_string).collect());
-        added.run_if = Some(run_if);
-    }
-    if let Some(each) = spec.each {
-        added.each = Some(host::LABEL.to_owned());
-        added.max_parallel = each.max_parallel;
-        added.max_failures = each.max_failures;
-    }
-    added
-}
-
-/// The added fields of an execution.
-#[must_use]
-pub fn execution_added(row: &Execution) -> wire::ExecutionAdded {
-    let mut added = wire::ExecutionAdded::default();
-    if let Some(links) = &row.links {
-        added.batch_id = links.member.as_ref().map(|m| m.batch.to_string());
-        added.host = row.host().map(str::to_owned);
-        added.each = links.each.map(|_| host::LABEL.to_owned());
-        added.follow_up_of = links.after_batch.as_ref().map(ToString::to_string);
-    }
-    added
 }

@@ -13,7 +13,7 @@ use punctual_model::command::outcome::CancelDid;
 use punctual_model::execution::{Attempt, Execution, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_state::reader::Found;
-use punctual_wire::{self as wire, Json, limits};
+use punctual_wire::{self as wire, Json, limits, v1};
 
 /// Towards the command. `None` when something was noted. `now` is the cluster's clock, `fingerprint` that of the body as
 /// it was sent.
@@ -196,7 +196,7 @@ pub fn as_created(found: Found, index: u64) -> Found {
 }
 
 #[must_use]
-pub fn execution_out(found: &Found, shown: &Shown<'_>) -> wire::Execution {
+pub fn execution_out(found: &Found, shown: &Shown<'_>) -> v1::Execution {
     let row = found.execution();
     let mut out = base_out(row, found.state(), shown);
     match found {
@@ -226,12 +226,13 @@ pub fn execution_out(found: &Found, shown: &Shown<'_>) -> wire::Execution {
     out
 }
 
-fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::Execution {
+fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> v1::Execution {
     let template = &row.template;
     let occurrence = row.occurrence.as_ref();
     let after = row.awaited.as_ref().map(|awaited| &awaited.after);
     let firsts = after.iter().flat_map(|after| &after.executions);
-    wire::Execution {
+    let links = row.links.as_deref();
+    wire::Fields::<v1::Execution> {
         execution_id: row.id.to_string(),
         tenant: shown.tenant.to_string(),
         schedule_id: occurrence.map(|o| o.schedule.to_string()),
@@ -283,8 +284,17 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::
         view: shown.payload.is_none().then_some(wire::View::Basic),
         attempts: row.attempts.iter().map(attempt_out).collect(),
         truncated: row.attempts.iter().any(|attempt| attempt.truncated),
-        ..wire::Execution::default()
+        batch_id: row.membership().map(|member| member.batch.to_string()),
+        host: row.host().map(str::to_owned),
+        each: links
+            .and_then(|links| links.each)
+            .map(|_| punctual_model::host::LABEL.to_owned()),
+        follow_up_of: links
+            .and_then(|links| links.after_batch.as_ref())
+            .map(ToString::to_string),
+        ..v1::Execution::default().into()
     }
+    .into()
 }
 
 fn attempt_out(attempt: &Attempt) -> wire::Attempt {

@@ -11,7 +11,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{
     OPEN_MAX, Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
 };
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 /// Reads an operation's name.
 ///
@@ -235,7 +235,7 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
 }
 
 #[must_use]
-pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
+pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
     let (state, pause) = match &row.state {
         OperationState::Running => (wire::OperationState::Running, None),
         OperationState::Paused(pause) => (wire::OperationState::Paused, Some(pause)),
@@ -245,7 +245,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
     let is_done = state == wire::OperationState::Done;
     let dealt = row.done.saturating_add(row.refused);
     let (spec, made) = (&row.spec, row.executions);
-    wire::Operation {
+    wire::Fields::<v1::Operation> {
         operation: Some(row.id.to_string()),
         tenant: tenant.to_string(),
         action: spec.action,
@@ -283,4 +283,5 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
         },
         sample: Vec::new(),
     }
+    .into()
 }

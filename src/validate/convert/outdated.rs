@@ -6,7 +6,7 @@
 use super::json::is_readable;
 use super::schedule::Definition;
 use punctual_model::schedule::JobTemplate;
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 /// What was kept out of a body while it is checked.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub struct Outdated {
 }
 
 impl Outdated {
-    pub fn take(body: &mut wire::Schedule, stored: Option<&JobTemplate>) -> Self {
+    pub fn take(body: &mut v1::Schedule, stored: Option<&JobTemplate>) -> Self {
         let Some(stored) = stored else {
             return Self::default();
         };

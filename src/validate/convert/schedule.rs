@@ -17,12 +17,13 @@ use punctual_calendar::Compiled;
 use punctual_calendar::planner::local_ends;
 use punctual_model::execution::{Cause, ExecutionState};
 use punctual_model::history::LedgerRow;
+use punctual_model::host;
 use punctual_model::schedule::{
     JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord,
 };
 use punctual_wire::http_call::LABEL;
 use punctual_wire::limits;
-use punctual_wire::{self as wire, Json};
+use punctual_wire::{self as wire, Json, v1};
 
 /// A schedule as a person defined it, checked.
 #[derive(Clone, Debug)]
@@ -39,51 +40,50 @@ pub struct Definition {
 pub fn definition(
     issues: &mut Issues,
     at: &At<'_>,
-    body: wire::FullSchedule,
+    body: v1::Schedule,
     (tenant, id): (&TenantId, &ScheduleId),
     context: RuleContext<'_>,
 ) -> Option<Definition> {
     let after = chain::after(issues, at, &body);
     let each = chain::each(issues, at, &body);
-    let wire = body.base;
-    let (named, owner) = (wire.schedule_id.as_deref(), wire.tenant.as_deref());
+    #[rustfmt::skip]
+    let wire::Fields::<v1::Schedule> {
+        schedule_id, tenant: owner, description, kind, queue, payload, http, priority, concurrency_key, labels, requires,
+        key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
+        // Read above.
+        after_schedules: _, run_if: _, each: _, max_parallel: _, max_failures: _,
+        // Set by the server. The caller checks `revision`.
+        incarnation: _, generation: _, revision: _, status: _,
+    } = body.into();
+    let (named, owner) = (schedule_id.as_deref(), owner.as_deref());
     same_as_path(issues, &at.key("schedule_id"), named, id.as_str());
     same_as_path(issues, &at.key("tenant"), owner, tenant.as_str());
-    let queue = match wire.queue.as_deref() {
-        None => Some(QueueId::default_queue()),
-        Some(text) => queue_name(issues, &at.key("queue"), text),
-    };
-    let description = wire.description.unwrap_or_default();
+    let queue = queue_or_default(issues, at, queue.as_deref());
+    let description = description.unwrap_or_default();
     let (place, bound) = (at.key("description"), &limits::DESCRIPTION_BYTES);
     issues.length(&place, description.len(), bound);
-    let template = template(
-        issues,
-        at,
-        TemplateWire {
-            kind: wire.kind.as_deref(),
-            schedule: Some(id),
-            payload: wire.payload,
-            http: wire.http,
-            view: wire.view,
-            priority: wire.priority,
-            concurrency_key: wire.concurrency_key.as_deref(),
-            labels: wire.labels,
-            requires: wire.requires,
-            key_slots: wire.key_slots,
-            prefers: wire.prefers,
-            retry: wire.retry,
-            timeouts: wire.timeouts,
-            notify: wire.notify,
-        },
-    );
-    let misfire = policy::misfire(issues, &at.key("misfire"), wire.misfire);
-    let overlap = policy::overlap(issues, &at.key("overlap"), wire.overlap);
-    let keep_for = keep_for(issues, &at.key("on_completed"), wire.on_completed.as_ref());
-    let place = at.key("pause_after_failures");
-    let pause_after_failures = wire
-        .pause_after_failures
-        .map(|n| issues.count(&place, n, &limits::PAUSE_AFTER_FAILURES));
-    let rule = rule_or_parents(issues, &at.key("rule"), (wire.rule, after), context);
+    let job = TemplateWire {
+        kind: kind.as_deref(),
+        schedule: Some(id),
+        payload,
+        http,
+        view,
+        priority,
+        concurrency_key: concurrency_key.as_deref(),
+        labels,
+        requires,
+        key_slots,
+        prefers,
+        retry,
+        timeouts,
+        notify,
+    };
+    let template = template(issues, at, job);
+    let misfire = policy::misfire(issues, &at.key("misfire"), misfire);
+    let overlap = policy::overlap(issues, &at.key("overlap"), overlap);
+    let keep_for = keep_for(issues, &at.key("on_completed"), on_completed.as_ref());
+    let pause_after_failures = failure_limit(issues, at, pause_after_failures);
+    let rule = rule_or_parents(issues, &at.key("rule"), (rule, after), context);
     if !issues.is_empty() {
         return None;
     }
@@ -96,13 +96,25 @@ pub fn definition(
             rule,
             misfire,
             overlap,
-            past: wire.past.unwrap_or_default(),
+            past: past.unwrap_or_default(),
             keep_for,
             pause_after_failures,
             each,
         },
         compiled,
     })
+}
+
+fn queue_or_default(issues: &mut Issues, at: &At<'_>, given: Option<&str>) -> Option<QueueId> {
+    match given {
+        None => Some(QueueId::default_queue()),
+        Some(text) => queue_name(issues, &at.key("queue"), text),
+    }
+}
+
+fn failure_limit(issues: &mut Issues, at: &At<'_>, given: Option<u32>) -> Option<u32> {
+    let place = at.key("pause_after_failures");
+    given.map(|n| issues.count(&place, n, &limits::PAUSE_AFTER_FAILURES))
 }
 
 fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>) -> Millis {
@@ -218,16 +230,12 @@ pub struct Shown<'a> {
 }
 
 #[must_use]
-pub fn schedule_out(
-    row: &Schedule,
-    status: &ScheduleStatus,
-    shown: Shown<'_>,
-) -> wire::FullSchedule {
+pub fn schedule_out(row: &Schedule, status: &ScheduleStatus, shown: Shown<'_>) -> v1::Schedule {
     let mut out = definition_out(row, shown.tenant, shown.queue, shown.basic);
-    out.base.incarnation = Some(row.incarnation);
-    out.base.generation = Some(row.generation);
-    out.base.revision = Some(row.revision.to_string());
-    out.base.status = Some(status_out(
+    out.incarnation = Some(row.incarnation);
+    out.generation = Some(row.generation);
+    out.revision = Some(row.revision.to_string());
+    out.status = Some(status_out(
         row,
         status,
         shown.open,
@@ -244,15 +252,15 @@ pub fn definition_out(
     tenant: &TenantId,
     queue: String,
     is_basic: bool,
-) -> wire::FullSchedule {
+) -> v1::Schedule {
     let mut out = spec_out(&row.spec, queue, is_basic);
-    out.base.schedule_id = Some(row.id.to_string());
-    out.base.tenant = Some(tenant.to_string());
+    out.schedule_id = Some(row.id.to_string());
+    out.tenant = Some(tenant.to_string());
     out
 }
 
 /// The same without its name.
-pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::FullSchedule {
+pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Schedule {
     let template = &spec.template;
     let http = http_call::shown(template);
     let mut requires = template.requires.clone();
@@ -262,7 +270,8 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::Ful
     let told = template.notify.as_ref();
     let told = told.map(|notify| notify::shown(notify, is_basic));
     let is_plain = http.is_none() && !is_basic;
-    let base = wire::Schedule {
+    let (parents, each) = (spec.rule.parents(), spec.each);
+    wire::Fields::<v1::Schedule> {
         description: Some(spec.description.clone()),
         kind: Some(template.kind.to_string()),
         queue: Some(queue),
@@ -286,9 +295,19 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::Ful
         retry: Some(policy::retry_out(&template.retry)),
         timeouts: Some(policy::timeouts_out(&template.timeouts)),
         notify: Some(told.unwrap_or_default()),
-        ..wire::Schedule::default()
-    };
-    wire::Extended::new(base, chain::schedule_added(spec))
+        after_schedules: parents.map(|(names, _)| names.iter().map(ToString::to_string).collect()),
+        run_if: parents.map(|(_, run_if)| run_if),
+        each: each.map(|_| host::LABEL.to_owned()),
+        max_parallel: each.and_then(|each| each.max_parallel),
+        max_failures: each.and_then(|each| each.max_failures),
+        schedule_id: None,
+        tenant: None,
+        incarnation: None,
+        generation: None,
+        revision: None,
+        status: None,
+    }
+    .into()
 }
 
 fn status_out(
@@ -297,14 +316,14 @@ fn status_out(
     open: wire::OpenCounts,
     local: Option<String>,
     warnings: Vec<wire::Warning>,
-) -> wire::ScheduleStatus {
+) -> v1::ScheduleStatus {
     let (state, pause, completed_at) = match &status.state {
         ScheduleState::Active => (wire::ScheduleState::Active, None, None),
         ScheduleState::Paused(pause) => (wire::ScheduleState::Paused, Some(paused(pause)), None),
         ScheduleState::Completed { at } => (wire::ScheduleState::Completed, None, Some(*at)),
     };
     let recent: Vec<_> = status.recent.iter().rev().map(outcome_out).collect();
-    wire::ScheduleStatus {
+    wire::Fields::<v1::ScheduleStatus> {
         state,
         paused: pause,
         completed_at: completed_at.map(Into::into),
@@ -337,6 +356,7 @@ fn status_out(
         warnings,
         upcoming: Vec::new(),
     }
+    .into()
 }
 
 fn outcome_out(outcome: &RecentOutcome) -> wire::LastOutcome {
@@ -361,24 +381,24 @@ pub fn count_open(counts: &mut wire::OpenCounts, state: ExecutionState) {
 
 /// What the ledger says of any execution, open or final. `at`: its nominal time; of one fired by hand, when that was.
 #[must_use]
-pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> wire::OccurrenceRecord {
+pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> v1::OccurrenceRecord {
     let is_manual = cause == Cause::Triggered;
-    wire::OccurrenceRecord {
+    wire::Fields::<v1::OccurrenceRecord> {
         kind: wire::OccurrenceKind::Execution,
         nominal_at: (!is_manual).then_some(wire::Instant(at)),
         triggered_at: is_manual.then(|| at.into()),
         count: 1,
         incarnation: Some(incarnation),
         cause: Some(cause),
-        ..wire::OccurrenceRecord::default()
+        ..v1::OccurrenceRecord::default().into()
     }
+    .into()
 }
 
 /// A row of the ledger, towards answers.
 #[must_use]
-pub fn ledger_out(row: &LedgerRow) -> wire::FullOccurrence {
-    let mut added = wire::OccurrenceRecordAdded::default();
-    let base = match row {
+pub fn ledger_out(row: &LedgerRow) -> v1::OccurrenceRecord {
+    match row {
         LedgerRow::Ran {
             nominal_at,
             incarnation,
@@ -387,28 +407,24 @@ pub fn ledger_out(row: &LedgerRow) -> wire::FullOccurrence {
             state,
             reason,
             ..
-        } => wire::OccurrenceRecord {
+        } => wire::Fields::<v1::OccurrenceRecord> {
             execution_id: Some(execution.to_string()),
             state: Some(*state),
             reason: Some(reason.as_str().to_owned()),
-            ..created_out(*cause, *incarnation, *nominal_at)
-        },
+            ..created_out(*cause, *incarnation, *nominal_at).into()
+        }
+        .into(),
         LedgerRow::Skipped {
             incarnation,
             record,
-        } => {
-            let parent = record.parent.as_ref();
-            added.parent = parent.map(|skip| skip.schedule.to_string());
-            added.parent_reason = parent.map(|skip| skip.reason.as_str().to_owned());
-            skipped_out(*incarnation, record)
-        }
-    };
-    wire::Extended::new(base, added)
+        } => skipped_out(*incarnation, record),
+    }
 }
 
-fn skipped_out(incarnation: u64, record: &SkipRecord) -> wire::OccurrenceRecord {
+fn skipped_out(incarnation: u64, record: &SkipRecord) -> v1::OccurrenceRecord {
     let ends = record.local.as_deref().map(local_ends);
-    wire::OccurrenceRecord {
+    let parent = record.parent.as_ref();
+    wire::Fields::<v1::OccurrenceRecord> {
         kind: wire::OccurrenceKind::Skipped,
         nominal_at: Some(wire::Instant(record.from)),
         to: Some(wire::Instant(record.to)),
@@ -421,6 +437,12 @@ fn skipped_out(incarnation: u64, record: &SkipRecord) -> wire::OccurrenceRecord 
         local_last: ends
             .filter(|(a, b)| a != b)
             .map(|(_, last)| last.to_owned()),
-        ..wire::OccurrenceRecord::default()
+        parent: parent.map(|skip| skip.schedule.to_string()),
+        parent_reason: parent.map(|skip| skip.reason.as_str().to_owned()),
+        cause: None,
+        triggered_at: None,
+        execution_id: None,
+        state: None,
     }
+    .into()
 }

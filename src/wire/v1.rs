@@ -1,0 +1,22 @@
+//! The API objects that gain fields from release to release, each with all its fields.
+//!
+//! They are `#[non_exhaustive]`: start from `default()` or from a response, and assign the fields that you need. The types with
+//! the same names at the crate's root are frozen copies from earlier releases, and lack the newer fields.
+
+pub use crate::audit::AuditRecord;
+pub use crate::batch::{SubmitBatch, SubmitBatchResult, SubmitResult};
+pub use crate::dead_letters::DeadLetterResults;
+pub use crate::drift::{ControlSummary, ResourceHealth};
+pub use crate::execution::Execution;
+pub use crate::lease::{
+    Claim, ClaimResult, CompleteLeases, FailLeases, Lease, ReleaseLeases, ReportLeases,
+};
+pub use crate::operation::{Backfill, Operation};
+pub use crate::plan::Plan;
+pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
+pub use crate::provider::{ProviderJob, ScanReport, StepReport};
+pub use crate::queue::QueueStats;
+pub use crate::schedule::{
+    Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
+};
+pub use crate::token::{CreateToken, NewToken, Token};
