@@ -164,12 +164,8 @@ pub(super) fn plan_item(
             item.writes.push(channels::write(&change.name, spec)?)
         }
         (ResourceKind::Policy, Some(spec)) => {
-            let version = policy::version(
-                &At::Root,
-                name,
-                body::read(spec.as_bytes())?,
-                &active_zones(api),
-            )?;
+            let read = body::read(spec.as_bytes())?;
+            let version = policy::version(&At::Root, name, read, &active_zones(api))?;
             item.policy = Some(PolicyVersion {
                 spec: spec.to_owned(),
                 ..version
