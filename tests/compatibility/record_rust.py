@@ -7,6 +7,7 @@ types and contains every example, so it stops compiling when one of them changes
         cargo doc --no-deps -p punctual-base -p punctual-wire -p punctual-client
 """
 
+import functools
 import json
 import re
 import sys
@@ -208,9 +209,10 @@ def of_implementations(w, path, implementations):
             own = Writer(w.library, w.crate, w.type(impl["for"]))
             for member in children(w.crate, impl["items"]):
                 name, function = f"<{own.own}>::{member['name']}", member["inner"].get("function")
-                yield lambda o=own, n=name, f=function, g=impl["generics"]: (
-                    o.call(n, f, g) if f else f"fn f() {{ let _ = {n}; }}"
-                )
+                if function:
+                    yield functools.partial(own.call, name, function, impl["generics"])
+                else:
+                    yield lambda n=name: f"fn f() {{ let _ = {n}; }}"
         elif w.own == path and not impl["is_negative"] and not impl["blanket_impl"]:
             name = "::".join(w.crate["paths"].get(str(impl["trait"]["id"]), {"path": []})["path"])
             if TRAITS.match(re.sub("^core|^serde_core", "std", name)):
