@@ -29,7 +29,7 @@ def rarely(*values: Any, one_in: int = 4) -> list[Any]:
     return [None] * (len(values) * (one_in - 1)) + list(values)
 
 
-RULES = ["daily", "hourly", "once", "daily", "hourly", "once", "in_dst_gap", "in_dst_overlap", "every_6h"]
+RULES = [*["daily", "hourly"] * 2, *["once"] * 3, "in_dst_gap", "in_dst_overlap", "every_6h"]
 JOB: Choices = {"attempts": rarely(2), "key": rarely(True), "start_timeout": rarely("3h", one_in=6)}
 POLICIES: Choices = {
     "overlap": rarely("skip", "buffer_one", "drop_newest", "drop_oldest", "cancel_running", "cancel_running", one_in=2),
@@ -92,7 +92,7 @@ class Promises(RuleBasedStateMachine):
         return [*earlier, *pairs, *pairs] or [None]
 
     def _create(self, name: str) -> None:
-        choices = {"name": [name], "managed": rarely(True, one_in=3), **JOB, **POLICIES}
+        choices = {"name": [name], "managed": MAYBE, **JOB, **POLICIES}
         if self._usual("hosts", rarely(True)):
             choices |= {"hosts": [True], **ON_HOSTS}
         # Parents can only have a child if they share times.
@@ -143,6 +143,7 @@ class Promises(RuleBasedStateMachine):
     @rule(number=NUMBERS)
     def edit_all(self, number: int) -> None:
         with self._turn(number):
+            self._take("wait", span=SPANS)
             for name in self._names():
                 self._take("edit", name=[name], priority=[1, 3, 7, 9])
 
