@@ -9,10 +9,10 @@ import tomllib
 from pathlib import Path
 
 
-def without(source: str, start: str) -> str:
-    """Removes the statement that begins with `start`: its decorators, its first line, and its indented and closing lines."""
+def replaced(source: str, start: str, instead: str) -> str:
+    """Replaces the statement that begins with `start`, including its decorators and its indented and closing lines."""
     pattern = rf"^(?:@.*\n(?:[ )].*\n)*)*([ \t]*){re.escape(start)}.*\n(?:\n*\1[ \t)\]}}].*\n)*"
-    rest, count = re.subn(pattern, "", source, flags=re.MULTILINE)
+    rest, count = re.subn(pattern, lambda found: f"{found[1]}{instead}\n", source, flags=re.MULTILINE)
     if count != 1:
         sys.exit(f"error: {count} statements begin with {start!r}; correct its entry in excluded.toml")
     return rest
@@ -24,7 +24,7 @@ def main() -> None:
     for entry in tomllib.loads(listed.read_text())["exclude"] if listed.exists() else []:
         if library == "current" or entry.get("server"):
             path = Path(folder, entry["file"])
-            path.write_text(without(path.read_text(), entry["start"]))
+            path.write_text(replaced(path.read_text(), entry["start"], entry.get("instead", "")))
             print(f"excluded from {entry['file']}: {entry['start']}\n  {entry['reason']}")
 
 
