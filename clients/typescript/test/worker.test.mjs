@@ -9,6 +9,7 @@ import { PATIENCE_MS, startNode, until } from "./support/processes.mjs";
 import { freezeClock, mockQueue, run } from "./support/workers.mjs";
 
 test("one claim asks for all free slots and carries the reports of the previous jobs", async (t) => {
+  freezeClock(t);
   const queue = await mockQueue(32);
   run(t, { client: queue.client, slots: 16, prefetch: 0 }, () => {});
   await until("all are reported", () => queue.reports.length === 32);
