@@ -1,6 +1,6 @@
 """Promise 4 for chains: a child starts when, and only when, its parents have ended as it requires."""
 
-from history import ENDED, FAILED, History, Schedule, Violation, Violations, describe, skip_reason, window_of
+from history import ENDED, FAILED, History, Schedule, Violation, Violations, describe, is_original, skip_reason, window_of
 from node import Json
 from times import around, millis, text
 
@@ -22,19 +22,19 @@ def broken(history: History) -> Violations:
 
 
 def owed(history: History) -> Violations:
-    """A failed parent that is replayed and succeeds lets the child run after all."""
+    """A parent that succeeds late, by a replay or by catching up after a pause, lets the child run after all."""
     for child in history.schedules.values():
-        failed = [record for record in child.records if skip_reason(record) == "parent_failed"]
-        for time in (time for record in failed for time in child.covered_by(record)):
-            if not history.is_recent(time) or time not in child.passed:
+        for record in child.records:
+            if not record.get("parent_reason") or not child.parents:
                 continue
-            if _is_undisturbed(history, child, time) and _has_succeeded(history, child.parents, time):
-                yield Violation("4: a child runs once its parents have succeeded", f"{child.name} for {text(time)}")
+            for time in filter(history.is_recent, child.covered_by(record)):
+                if _has_succeeded(history, child.parents, time, record) and _is_undisturbed(history, child, time):
+                    yield Violation("4: a child runs once its parents have succeeded", f"{child.name} for {text(time)}")
 
 
 def _is_undisturbed(history: History, child: Schedule, time: int) -> bool:
     """Whether nothing else, such as a pause or a change of parents, can have kept the child from running."""
-    passed = child.passed[time]
+    passed = child.passed.get(time, 0)
     specs = child.specs_since(passed)
     conditions = {(tuple(spec.get("after_schedules", ())), spec.get("run_if"), window_of(spec)) for spec in specs}
     parents = [history.schedules.get(name) for name in child.parents]
@@ -45,8 +45,13 @@ def _is_undisturbed(history: History, child: Schedule, time: int) -> bool:
     )
 
 
-def _has_succeeded(history: History, parents: list[str], time: int) -> bool:
-    return all("succeeded" in _states(history, name, time, 0) for name in parents)
+def _has_succeeded(history: History, parents: list[str], time: int, skip: Json) -> bool:
+    # A replay or a plain backfill only continues times that were skipped as `parent_failed`.
+    any_run = skip["parent_reason"] == "parent_failed"
+    return all(
+        any(run["state"] == "succeeded" and (any_run or is_original(run)) for run in history.runs(name, time))
+        for name in parents
+    )
 
 
 def _states(history: History, name: str, time: int, window: int) -> set[str]:

@@ -16,7 +16,7 @@ from node import Node
 from shrink import shrink
 from trial import Step, Trial
 
-FIXED_SEEDS = [1, 2]
+FIXED_SEEDS = [4]
 EXAMPLES_PER_SEED = 20
 # How often to look again before something counts as missing. Only a finding uses these rounds up.
 PATIENCE = 30

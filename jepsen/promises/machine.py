@@ -92,7 +92,7 @@ class Promises(RuleBasedStateMachine):
         return [*earlier, *pairs, *pairs] or [None]
 
     def _create(self, name: str) -> None:
-        choices = {"name": [name], "managed": MAYBE, **JOB, **POLICIES}
+        choices: Choices = {"name": [name], "managed": MAYBE, **JOB, **POLICIES}
         if self._usual("hosts", rarely(True)):
             choices |= {"hosts": [True], **ON_HOSTS}
         # Parents can only have a child if they share times.
