@@ -27,6 +27,7 @@ import time
 import unittest
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -165,15 +166,15 @@ class Rules(unittest.TestCase):
         (line,) = run({"do": "entry_points"})
         assert line["names"]
         kit = [os.environ["PUNCTUAL_BIN"], "worker", "test", "--case", "sigterm", "--", *driver]
-        commands = {name: json.dumps({"do": "work", "entry_point": name}) for name in line["names"]}
-        runs = {
-            name: subprocess.Popen(
-                kit, env=environment(PUNCTUAL_COMMAND=command), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-            )
-            for name, command in commands.items()
-        }
-        outputs = {name: process.communicate(timeout=PATIENCE)[0] for name, process in runs.items()}
-        failed = {name: outputs[name] for name, process in runs.items() if process.returncode != 0}
+
+        def play(name: str) -> subprocess.CompletedProcess[str]:
+            variables = environment(PUNCTUAL_COMMAND=json.dumps({"do": "work", "entry_point": name}))
+            return subprocess.run(kit, env=variables, capture_output=True, text=True, timeout=PATIENCE, check=False)
+
+        # More workers at once would start too slowly on a busy machine.
+        with ThreadPoolExecutor(3) as pool:
+            runs = dict(zip(line["names"], pool.map(play, line["names"])))
+        failed = {name: ended.stdout + ended.stderr for name, ended in runs.items() if ended.returncode != 0}
         assert not failed, failed
 
 

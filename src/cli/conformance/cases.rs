@@ -1,4 +1,4 @@
-//! The cases as data: what the worker does, and what it is answered.
+//! The cases as data: what the worker does, and what it is answered. `strict` has those that only warn by default.
 //!
 //! Callers: `conformance`, which plays them. Invariant: a case is a list of steps and nothing else; what a worker must keep in
 //! every case stands in `play`.
@@ -8,7 +8,7 @@ use std::fmt;
 /// Length of most leases, whatever the worker asks for: long enough for a busy machine, short enough to wait for.
 const LEASE_MS: u64 = 3_000;
 /// Of one that must be over in time: what a worker has in reserve is a part of it.
-const LONG_MS: u64 = 9_000;
+pub(super) const LONG_MS: u64 = 9_000;
 
 /// A call of the protocol. A claim that carries reports is both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +17,11 @@ pub(super) enum Call {
     /// A claim with the request id of the one that had no answer.
     SameClaim,
     Renewal,
+    /// A renewal of a running job that carries the progress from the job's payload.
+    Progress,
     Completion,
     Failure,
+    Release,
     /// A report of any kind.
     Report,
     /// Any report, or a claim: the job no longer runs.
@@ -32,6 +35,8 @@ impl fmt::Display for Call {
             Self::Claim => "a claim",
             Self::SameClaim => "a claim with the same request_id",
             Self::Renewal => "a renewal",
+            Self::Progress => "a renewal with the job's progress, before any report,",
+            Self::Release => "the release of a job",
             Self::Completion => "the report of a success",
             Self::Failure => "the report of a failure",
             Self::Report => "a report",
@@ -46,8 +51,10 @@ impl fmt::Display for Call {
 pub(super) enum Reply {
     /// As a healthy server does; claims get nothing.
     Usual,
-    /// One job.
+    /// The job, or as many of its copies as the claim asks for.
     Grant(Job),
+    /// The job's copies if the claim asks for that many, and otherwise one instant job.
+    GrantAhead(Job),
     /// One job, after the claim has waited for half a lease.
     GrantLate(Job),
     /// One job, in an answer that is lost.
@@ -66,6 +73,8 @@ pub(super) enum Reply {
     Redirect,
     /// A proxy responds 200 with JSON of its own, and nothing was done.
     Foreign,
+    /// A proxy responds with this status and its own error page, and nothing was done.
+    Page(u16),
     /// 422: the request is invalid, and repeating it cannot help.
     Invalid,
 }
@@ -78,23 +87,47 @@ pub(super) struct Job {
     pub lease_ms: u64,
     /// When its time limit ends it.
     pub limit_ms: Option<u64>,
+    /// The length of the text that the handler sets as its progress; 0: none.
+    pub progress_bytes: usize,
+    pub block: bool,
+    pub give_back: bool,
+    pub max_attempts: u32,
+    pub copies: usize,
 }
 
-const fn job(work_ms: u64) -> Job {
+pub(super) const fn job(work_ms: u64) -> Job {
     Job {
         work_ms,
         fail: false,
         lease_ms: LEASE_MS,
         limit_ms: None,
+        progress_bytes: 0,
+        block: false,
+        give_back: false,
+        max_attempts: 5,
+        copies: 1,
     }
 }
 
 /// Far longer than any case waits.
-const ENDLESS: Job = job(600_000);
+pub(super) const ENDLESS: Job = job(600_000);
+
+/// What a worker finds in its environment when it starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Setting {
+    Slots(usize),
+    /// The server requires the token that is in `PUNCTUAL_TOKEN_FILE`.
+    TokenFile,
+    /// The server requires the token that is in `PUNCTUAL_TOKEN`, and `PUNCTUAL_TOKEN_FILE` names a missing file.
+    MissingTokenFile,
+    HealthCheck,
+}
 
 /// One thing that happens.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
+    /// Applies from the worker's start.
+    Given(Setting),
     /// The next call of this kind comes within so many milliseconds, and is answered so. Others get the usual answer.
     On(Call, u64, Reply),
     /// No call of this kind comes for so many milliseconds; a worker that has ended makes none.
@@ -105,6 +138,16 @@ pub(super) enum Step {
     Rejects(&'static str),
     /// The node that was asked last is gone.
     NodeDies,
+    /// Whether all requests from now on get no response.
+    Outage(bool),
+    /// The token stops being valid. The token file gets the new one after two requests were rejected.
+    RotateToken,
+    /// Instant jobs are granted until the worker prefetches. It then gets this job's copies, and must release one.
+    Prefetch(Job),
+    /// Every granted job is completed or released while its lease lasts.
+    AllFinish,
+    /// `/healthz` responds 200, and `/readyz` with this status.
+    Readiness(u16),
     /// The worker gets SIGTERM.
     Terminate,
     /// The worker's process ends.
@@ -114,10 +157,7 @@ pub(super) enum Step {
 }
 
 use Call::{Claim, Completion, Failure, Freed, Renewal, Report, SameClaim, SignOff};
-use Reply::{
-    Busy, Cancel, Drain, Foreign, Grant, GrantLate, GrantLost, HangUp, Invalid, LeaseLost,
-    Redirect, Usual,
-};
+use Reply::{Busy, Cancel, Drain, Grant, GrantLate, GrantLost, HangUp, Invalid, LeaseLost, Usual};
 use Step::{Exit, ExitWithError, NodeDies, On, Rejects, Renewals, Silence, Terminate};
 
 /// A case: its name, what is expected of the worker, and the steps that show it.
@@ -128,15 +168,16 @@ pub(super) struct Case {
 }
 
 /// The first claim, which a worker may need some time for.
-const fn first(reply: Reply) -> Step {
+pub(super) const fn first(reply: Reply) -> Step {
     On(Claim, 20_000, reply)
 }
 
 /// A call that should come soon.
-const fn soon(call: Call, reply: Reply) -> Step {
+pub(super) const fn soon(call: Call, reply: Reply) -> Step {
     On(call, 6_000, reply)
 }
 
+/// Workers of every release pass these, so the list cannot grow.
 pub(super) const CASES: &[Case] = &[
     Case {
         name: "success",
@@ -185,36 +226,6 @@ pub(super) const CASES: &[Case] = &[
         steps: &[
             first(Grant(job(0))),
             soon(Completion, HangUp),
-            soon(Completion, Usual),
-        ],
-    },
-    Case {
-        name: "redirect",
-        expected: "If the response to a report is a redirect, the worker sends the report again.",
-        steps: &[
-            first(Grant(job(0))),
-            // Twice, because a worker may first carry the report in a claim and then send it alone.
-            soon(Completion, Redirect),
-            soon(Completion, Redirect),
-            soon(Completion, Usual),
-        ],
-    },
-    Case {
-        name: "foreign-200",
-        expected: "If the response to a report is a 200 without the expected results, the worker sends the report again.",
-        steps: &[
-            first(Grant(job(0))),
-            soon(Completion, Foreign),
-            soon(Completion, Foreign),
-            soon(Completion, Usual),
-        ],
-    },
-    Case {
-        name: "bad-result",
-        expected: "If the server rejects a job's result, the worker reports the job as complete without the result.",
-        steps: &[
-            Rejects("result"),
-            first(Grant(job(0))),
             soon(Completion, Usual),
         ],
     },

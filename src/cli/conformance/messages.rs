@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::cases::Job;
 use super::server::{Answer, Request};
 
 pub(super) fn request_id(request: &Request) -> Option<&str> {
@@ -56,6 +57,26 @@ pub(super) const fn token(number: usize) -> usize {
     1_000 + number
 }
 
+/// What the job's handler must set as its progress.
+pub(super) fn progress(job: &Job) -> Option<Value> {
+    (job.progress_bytes > 0).then(|| "p".repeat(job.progress_bytes).into())
+}
+
+/// Optional fields are left out, so that a handler written for an earlier release can read the payload.
+pub(super) fn payload(job: &Job) -> Value {
+    let fields = [
+        ("work_ms", Some(job.work_ms.into())),
+        ("fail", Some(job.fail.into())),
+        ("progress", progress(job)),
+        ("block", job.block.then_some(Value::Bool(true))),
+        ("give_back", job.give_back.then_some(Value::Bool(true))),
+    ];
+    let given = fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    given.collect()
+}
+
 pub(super) fn result(item: &Value, more: Value) -> Value {
     let mut result = item.clone();
     if let (Value::Object(into), Value::Object(more)) = (&mut result, more) {
@@ -75,7 +96,7 @@ pub(super) fn done(after: Duration, body: Value) -> Answer {
 pub(super) fn problem(status: u16, code: &str) -> Answer {
     let body = json!({
         "type": "about:blank", "status": status, "code": code, "title": code, "detail": "simulated error from the conformance test",
-        "retryable": !matches!(status, 404 | 422),
+        "retryable": !matches!(status, 401 | 404 | 422),
     });
     Answer::Json {
         after: Duration::ZERO,

@@ -5,18 +5,22 @@
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
+use futures::stream::FuturesOrdered;
+use tokio::sync::Semaphore;
 
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use cases::CASES;
+use cases::{CASES, Case};
 
 mod cases;
+mod environment;
 mod messages;
 mod play;
 pub(super) mod provider;
 mod server;
+mod strict;
 
 /// Cases at a time: they wait more than they work.
 const AT_A_TIME: usize = 4;
@@ -26,50 +30,72 @@ const AT_A_TIME: usize = 4;
 #[command(after_help = "\
 Your program is started once for each case, with PUNCTUAL_SERVER in its environment: two URLs separated by a comma. It must take jobs
 from any queue, one at a time. For each job, it must sleep for the payload's work_ms milliseconds, or until it is told to
-stop. It must then fail the job if the payload's fail is true.")]
+stop. It must then fail the job if the payload's fail is true.
+
+The cases that only warn without --strict need more. Your program must run PUNCTUAL_SLOTS jobs at a time if that is set. It must
+first set the job's progress to the payload's progress, if there is one. If block is true, it must sleep without yielding. If
+give_back is true, it must release the job afterwards.")]
 pub(super) struct Test {
-    /// Run only this test case and show the worker's output. Repeatable.
-    #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(CASES.iter().map(|c| c.name)))]
+    /// Run only this test case, require it to pass, and show the worker's output. Repeatable.
+    #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(all_cases().map(|c| c.name)))]
     cases: Vec<String>,
+    /// Require all cases to pass. By default, cases that were added after version 0.1.0 only warn.
+    #[arg(long)]
+    strict: bool,
     /// The worker program and its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<String>,
 }
 
-pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
-    let is_chosen = |name: &str| args.cases.is_empty() || args.cases.iter().any(|c| c == name);
-    let chosen: Vec<_> = CASES.iter().filter(|case| is_chosen(case.name)).collect();
-    let pass_output = !args.cases.is_empty();
-    let mut results = stream::iter(&chosen)
-        .map(|case| play::play(case, &args.command, pass_output))
-        .buffered(AT_A_TIME);
-    let mut failed = 0;
-    for case in &chosen {
-        let Some(result) = results.next().await else {
-            break;
-        };
-        failed += usize::from(result.is_err());
-        tell(case.name, case.expected, &result, output);
-    }
-    if failed == 0 {
-        output.note(&format!("all {} cases passed", chosen.len()));
-        return Ok(Code::Ok);
-    }
-    output.note(&format!(
-        "{failed} of {} cases failed; run one with --case NAME to see the worker's output",
-        chosen.len()
-    ));
-    Ok(Code::Failed)
+fn all_cases() -> impl Iterator<Item = &'static Case> {
+    CASES.iter().chain(strict::CASES)
 }
 
-fn tell(case: &str, expected: &str, result: &Result<(), String>, output: &Output) {
+pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
+    let is_named = !args.cases.is_empty();
+    let is_chosen = |case: &&Case| !is_named || args.cases.iter().any(|name| name == case.name);
+    let chosen: Vec<_> = all_cases().filter(is_chosen).collect();
+    // Results are printed in order, but a slow case does not keep later ones from starting.
+    let (turns, command) = (&Semaphore::new(AT_A_TIME), &args.command);
+    let played = chosen.iter().map(|&case| async move {
+        let _turn = turns.acquire().await;
+        (case, play::play(case, command, is_named).await)
+    });
+    let mut results: FuturesOrdered<_> = played.collect();
+    let (mut failed, mut warned) = (0, 0);
+    while let Some((case, result)) = results.next().await {
+        let is_required = args.strict || is_named || CASES.iter().any(|it| it.name == case.name);
+        failed += usize::from(result.is_err() && is_required);
+        warned += usize::from(result.is_err() && !is_required);
+        tell(case.name, case.expected, is_required, &result, output);
+    }
+    let all = chosen.len();
+    output.note(&match (failed, warned) {
+        (0, 0) => format!("all {all} cases passed"),
+        (0, _) => format!("all required cases passed; {warned} of {all} cases gave a warning, and would fail with --strict"),
+        _ => format!("{failed} of {all} cases failed; run one with --case NAME to see the worker's output"),
+    });
+    Ok(if failed == 0 { Code::Ok } else { Code::Failed })
+}
+
+fn tell(
+    name: &str,
+    expected: &str,
+    is_required: bool,
+    result: &Result<(), String>,
+    output: &Output,
+) {
     if output.is_json() {
         return output.json(&serde_json::json!({
-            "case": case, "passed": result.is_ok(), "expected": expected, "found": result.as_ref().err(),
+            "case": name, "passed": result.is_ok(), "required": is_required, "expected": expected, "found": result.as_ref().err(),
         }));
     }
-    let verdict = if result.is_ok() { "passed" } else { "FAILED" };
-    output.line(&format!("{verdict}  {case:<14}  {expected}"));
+    let verdict = match result {
+        Ok(()) => "passed",
+        Err(_) if is_required => "FAILED",
+        Err(_) => "warned",
+    };
+    output.line(&format!("{verdict}  {name:<14}  {expected}"));
     if let Err(found) = result {
         output.block(&format!("Reason: {found}."));
     }

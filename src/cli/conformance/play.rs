@@ -16,14 +16,22 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::cases::{Call, Case, Job, Reply, Step};
-use super::messages::{done, items, number_of, problem, reports, request_id, result, token};
+use super::environment::{Environment, probe};
+use super::messages::{
+    done, items, number_of, payload, problem, progress, reports, request_id, result, token,
+};
 use super::server::{self, Answer, Request};
+use super::strict::INSTANT;
 use punctual_base::time::{Millis, Timestamp};
 
 /// How long a claim waits for work that does not come; shorter than a worker asks for, so that cases are quick.
 const POLL: Duration = Duration::from_millis(200);
 /// A claim that was on its way when the worker was told to drain still counts as one from before.
 const UNDER_WAY: Duration = Duration::from_millis(500);
+/// A worker that does not prefetch after this many instant jobs is taken not to prefetch at all.
+const WARM_UP_JOBS: usize = 40;
+/// How long the claims for those jobs take. Prefetching pays only if claims are slower than jobs.
+const WARM_UP_CLAIM: Duration = Duration::from_millis(10);
 /// The cluster's clock when a case begins. It is not the worker's: whoever compares the two finds out.
 const EPOCH_MS: i64 = 1_900_000_000_000;
 
@@ -34,6 +42,7 @@ struct Granted {
     ends_at: Option<Instant>,
     is_over: bool,
     is_reported: bool,
+    has_failed: bool,
 }
 
 /// A case that is under way.
@@ -49,6 +58,8 @@ struct Play {
     rejected: Option<(&'static str, Option<Value>)>,
     asked_last: usize,
     dead: Option<usize>,
+    is_down: bool,
+    environment: Environment,
     draining_since: Option<Instant>,
 }
 
@@ -71,7 +82,13 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
         let url = server::serve(node, sender.clone(), &mut tasks).await;
         urls.push(url.map_err(|e| format!("cannot listen on a loopback port: {e}"))?);
     }
-    let mut worker = start(command, &urls.join(","), pass_output)?;
+    let environment = Environment::of(case).map_err(|e| format!("cannot set up the case: {e}"))?;
+    let mut worker = start(
+        command,
+        &urls.join(","),
+        &environment.variables,
+        pass_output,
+    )?;
     let group = worker.id().and_then(|id| i32::try_from(id).ok());
     let mut play = Play {
         requests,
@@ -83,6 +100,8 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
         rejected: None,
         asked_last: 0,
         dead: None,
+        is_down: false,
+        environment,
         draining_since: None,
     };
     let mut result = Ok(());
@@ -99,7 +118,12 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
     result
 }
 
-pub(super) fn start(command: &[String], servers: &str, pass_output: bool) -> Result<Child, String> {
+pub(super) fn start(
+    command: &[String],
+    servers: &str,
+    variables: &[(&str, String)],
+    pass_output: bool,
+) -> Result<Child, String> {
     let (program, arguments) = command.split_first().ok_or("no worker program was given")?;
     let output = || match pass_output {
         true => Stdio::inherit(),
@@ -108,6 +132,7 @@ pub(super) fn start(command: &[String], servers: &str, pass_output: bool) -> Res
     Command::new(program)
         .args(arguments)
         .env("PUNCTUAL_SERVER", servers)
+        .envs(variables.iter().cloned())
         .stdin(Stdio::null())
         .stdout(output())
         .stderr(output())
@@ -120,15 +145,18 @@ pub(super) fn start(command: &[String], servers: &str, pass_output: bool) -> Res
 impl Play {
     async fn step(&mut self, step: Step, worker: &mut Child) -> Result<(), String> {
         match step {
-            Step::On(call, within, reply) => {
-                let limit = Instant::now() + Duration::from_millis(within);
-                match self.until(limit, worker, Some((call, reply))).await? {
-                    Seen::Call => Ok(()),
-                    Seen::End(how) => Err(format!("the worker exited unexpectedly ({how})")),
-                    Seen::Nothing => {
-                        Err(format!("the worker did not send {call} within {within} ms"))
-                    }
-                }
+            Step::Given(_) => Ok(()),
+            Step::On(call, within, reply) => self.expect_call(call, within, reply, worker).await,
+            Step::Prefetch(job) => self.prefetch(job, worker).await,
+            Step::AllFinish => self.all_finish(worker).await,
+            Step::Readiness(status) => self.readiness(status, worker).await,
+            Step::Outage(is_down) => {
+                self.is_down = is_down;
+                Ok(())
+            }
+            Step::RotateToken => {
+                self.environment.rotate_token();
+                Ok(())
             }
             Step::Silence(call, ms) => {
                 let limit = Instant::now() + Duration::from_millis(ms);
@@ -163,20 +191,89 @@ impl Play {
                     _ => Err("the worker had already exited before the test sent SIGTERM".into()),
                 }
             }
-            Step::Exit | Step::ExitWithError => {
-                let limit = Instant::now() + Duration::from_secs(6);
-                match self.until(limit, worker, None).await? {
-                    Seen::End(status)
-                        if status.success() && matches!(step, Step::ExitWithError) =>
-                    {
-                        Err(
-                            "the worker exited with status 0, but an error status was expected"
-                                .into(),
-                        )
-                    }
-                    Seen::End(_) => Ok(()),
-                    _ => Err("the worker did not exit within 6000 ms".into()),
+            Step::Exit => self.exit(worker).await.map(drop),
+            Step::ExitWithError => match self.exit(worker).await?.success() {
+                true => {
+                    Err("the worker exited with status 0, but an error status was expected".into())
                 }
+                false => Ok(()),
+            },
+        }
+    }
+
+    async fn exit(&mut self, worker: &mut Child) -> Result<ExitStatus, String> {
+        let limit = Instant::now() + Duration::from_secs(6);
+        match self.until(limit, worker, None).await? {
+            Seen::End(status) => Ok(status),
+            _ => Err("the worker did not exit within 6000 ms".into()),
+        }
+    }
+
+    async fn expect_call(
+        &mut self,
+        call: Call,
+        within: u64,
+        reply: Reply,
+        worker: &mut Child,
+    ) -> Result<(), String> {
+        let limit = Instant::now() + Duration::from_millis(within);
+        match self.until(limit, worker, Some((call, reply))).await? {
+            Seen::Call => Ok(()),
+            Seen::End(how) => Err(format!("the worker exited unexpectedly ({how})")),
+            Seen::Nothing => Err(format!("the worker did not send {call} within {within} ms")),
+        }
+    }
+
+    async fn prefetch(&mut self, job: Job, worker: &mut Child) -> Result<(), String> {
+        for _ in 0..WARM_UP_JOBS {
+            self.expect_call(Call::Claim, 20_000, Reply::GrantAhead(job), worker)
+                .await?;
+            if self.granted.last().is_some_and(|last| last.job.copies > 1) {
+                return self
+                    .expect_call(Call::Release, 6_000, Reply::Usual, worker)
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn all_finish(&mut self, worker: &mut Child) -> Result<(), String> {
+        while self.granted.iter().any(|g| !g.is_reported) {
+            let reported = self
+                .expect_call(Call::Report, 6_000, Reply::Usual, worker)
+                .await;
+            if self
+                .granted
+                .iter()
+                .any(|g| g.has_failed || !(g.is_reported || g.lives()))
+            {
+                return Err("a job failed or its lease expired".into());
+            }
+            reported?;
+        }
+        Ok(())
+    }
+
+    async fn readiness(&mut self, wanted: u16, worker: &mut Child) -> Result<(), String> {
+        let (address, limit) = (
+            self.environment.health(),
+            Instant::now() + Duration::from_secs(10),
+        );
+        loop {
+            let (served, alive, ready) = tokio::join!(
+                self.until(Instant::now() + POLL, worker, None),
+                probe(address, "/healthz"),
+                probe(address, "/readyz"),
+            );
+            if (alive, ready) == (Some(200), Some(wanted)) {
+                return served.map(drop);
+            }
+            if matches!(served?, Seen::End(_)) || Instant::now() > limit {
+                let [alive, ready] = [alive, ready]
+                    .map(|status| status.map_or_else(|| "nothing".into(), |it| it.to_string()));
+                return Err(format!(
+                    "/healthz returned {alive} and /readyz {ready}, instead of 200 and {wanted}"
+                ));
             }
         }
     }
@@ -197,12 +294,16 @@ impl Play {
                 }
                 () = sleep_until(limit) => return Ok(Seen::Nothing),
             };
-            if self.dead == Some(request.node) {
+            if self.is_down || self.dead == Some(request.node) {
                 // Nobody waits for an answer that does not come.
                 let _gone = request.answer.send(Answer::HangUp);
                 continue;
             }
             self.asked_last = request.node;
+            if !self.environment.accepts(request.token.as_deref())? {
+                let _gone = request.answer.send(problem(401, "unauthenticated"));
+                continue;
+            }
             if self.has_rejected_value(&request) {
                 let _gone = request.answer.send(problem(422, "invalid_request"));
                 continue;
@@ -244,6 +345,7 @@ impl Play {
                 calls.extend(match action.as_str() {
                     "complete" => Some(Call::Completion),
                     "fail" => Some(Call::Failure),
+                    "release" => Some(Call::Release),
                     _ => None,
                 });
             }
@@ -255,6 +357,14 @@ impl Play {
             }
         } else if request.path.ends_with("leases:renew") {
             calls.push(Call::Renewal);
+            let has_progress = |item: &Value| {
+                let running = self.of(item).filter(|g| g.lives() && !g.is_reported);
+                let wanted = running.and_then(|g| progress(&g.job));
+                wanted.is_some() && wanted.as_ref() == item.get("progress")
+            };
+            if items(request, "leases").into_iter().any(has_progress) {
+                calls.push(Call::Progress);
+            }
         } else if request.method == "DELETE" && request.path.starts_with("/v1/workers/") {
             calls.push(Call::SignOff);
         }
@@ -275,6 +385,7 @@ impl Play {
             Reply::Busy(status) => return Ok(problem(status, "busy")),
             Reply::Invalid => return Ok(problem(422, "invalid_request")),
             Reply::Redirect => return Ok(Answer::Redirect),
+            Reply::Page(status) => return Ok(Answer::Page(status)),
             Reply::Foreign => {
                 return Ok(done(Duration::ZERO, json!({"message": "Please sign in."})));
             }
@@ -318,8 +429,11 @@ impl Play {
             );
         }
         let lost = self.lost_claim.take_if(|(lost, _)| *lost == id);
+        let max = request.body.get("max").and_then(Value::as_u64);
+        let max = max.and_then(|max| usize::try_from(max).ok()).unwrap_or(1);
         let (job, wait) = match (reply, lost) {
-            (Reply::Grant(job), _) => (job, Duration::ZERO),
+            (Reply::GrantAhead(job), _) if max < job.copies => (INSTANT, WARM_UP_CLAIM),
+            (Reply::Grant(job) | Reply::GrantAhead(job), _) => (job, Duration::ZERO),
             (Reply::GrantLate(job), _) => (job, Duration::from_millis(job.lease_ms / 2)),
             (Reply::GrantLost(job), _) => {
                 self.lost_claim = Some((id, self.granted.len()));
@@ -337,10 +451,13 @@ impl Play {
             }
         };
         self.answered.insert(id);
-        let granted = Granted::new(job, Instant::now() + wait);
-        let lease = self.lease(self.granted.len(), &granted);
-        self.granted.push(granted);
-        Ok((vec![lease], wait))
+        let mut leases = Vec::new();
+        for _ in 0..job.copies.min(max.max(1)) {
+            let granted = Granted::new(job, Instant::now() + wait);
+            leases.push(self.lease(self.granted.len(), &granted));
+            self.granted.push(granted);
+        }
+        Ok((leases, wait))
     }
 
     fn renew(&mut self, request: &Request, reply: Reply) -> Vec<Value> {
@@ -370,6 +487,7 @@ impl Play {
                 return result(item, json!({"status": "lease_lost", "reason": "expired"}));
             };
             let replayed = std::mem::replace(&mut granted.is_reported, true);
+            granted.has_failed = action == "fail";
             let state = if action == "complete" {
                 "succeeded"
             } else {
@@ -395,10 +513,10 @@ impl Play {
         json!({
             "execution_id": format!("job-{number}"), "attempt": 1, "fencing_token": token(number), "schedule_id": null,
             "generation": null, "tenant": "default", "queue": "conformance", "kind": "conformance", "cause": "submitted",
-            "payload": {"work_ms": granted.job.work_ms, "fail": granted.job.fail}, "lease_ms": lease_ms,
+            "payload": payload(&granted.job), "lease_ms": lease_ms,
             "expires_in_ms": limit.unwrap_or(lease_ms).min(lease_ms), "lease_expires_at": null, "nominal_at": null,
-            "due_at": null, "lateness_ms": 0, "deadline_at": deadline, "max_attempts": 5, "previous_error": null,
-            "progress": null, "labels": {}, "traceparent": null, "new_in_a_later_version": true,
+            "due_at": null, "lateness_ms": 0, "deadline_at": deadline, "max_attempts": granted.job.max_attempts,
+            "previous_error": null, "progress": null, "labels": {}, "traceparent": null, "new_in_a_later_version": true,
         })
     }
 
@@ -419,6 +537,7 @@ impl Granted {
             ends_at: job.limit_ms.map(|ms| from + Duration::from_millis(ms)),
             is_over: false,
             is_reported: false,
+            has_failed: false,
         }
     }
 

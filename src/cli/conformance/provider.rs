@@ -93,7 +93,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
         .await
         .map_err(|e| Failure::other(format!("cannot listen on a loopback port: {e}")))?;
     let mut worker =
-        super::play::start(&args.command, &url, !output.is_json()).map_err(Failure::usage)?;
+        super::play::start(&args.command, &url, &[], !output.is_json()).map_err(Failure::usage)?;
     let group = worker.id().and_then(|id| i32::try_from(id).ok());
     let id = format!("{:.16}", punctual_client::random_id());
     let mut play = Play {
@@ -111,7 +111,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
             _ = worker.wait() => Err("the worker has exited".into()),
             () = tokio::time::sleep(PATIENCE) => Err(format!("the worker sent no claim or report within {PATIENCE:?}")),
         };
-        super::tell(name, expected, &result, output);
+        super::tell(name, expected, true, &result, output);
         if result.is_err() {
             output.note(&format!(
                 "the remaining cases depend on this one and were not run; the job {} may be left over",

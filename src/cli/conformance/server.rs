@@ -7,8 +7,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{Method, StatusCode, Uri};
-use axum::response::{IntoResponse as _, Response};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{Html, IntoResponse as _, Response};
 use futures::stream;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -19,6 +19,7 @@ pub(super) struct Request {
     pub node: usize,
     pub method: Method,
     pub path: String,
+    pub token: Option<String>,
     pub body: serde_json::Value,
     pub answer: oneshot::Sender<Answer>,
 }
@@ -33,6 +34,8 @@ pub(super) enum Answer {
     HangUp,
     /// 302 to a login page.
     Redirect,
+    /// A proxy's error page with this status.
+    Page(u16),
 }
 
 #[derive(Clone)]
@@ -59,12 +62,22 @@ pub(super) async fn serve(
     Ok(url)
 }
 
-async fn pass_on(State(node): State<Node>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn pass_on(
+    State(node): State<Node>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let authorization = headers
+        .get("authorization")
+        .and_then(|value| value.to_str().ok());
     let (answer, answered) = oneshot::channel();
     let request = Request {
         node: node.number,
         method,
         path: uri.path().to_owned(),
+        token: authorization.and_then(|text| Some(text.strip_prefix("Bearer ")?.to_owned())),
         body: serde_json::from_slice(&body).unwrap_or_default(),
         answer,
     };
@@ -79,6 +92,10 @@ async fn pass_on(State(node): State<Node>, method: Method, uri: Uri, body: Bytes
         Ok(Answer::Redirect) => {
             return (StatusCode::FOUND, [("location", "/login")]).into_response();
         }
+        Ok(Answer::Page(status)) => {
+            let status = StatusCode::from_u16(status).unwrap_or_default();
+            return (status, Html(format!("<html><h1>{status}</h1></html>"))).into_response();
+        }
         Ok(Answer::HangUp) | Err(_) => return broken(),
     };
     tokio::time::sleep(after).await;
@@ -91,7 +108,7 @@ async fn pass_on(State(node): State<Node>, method: Method, uri: Uri, body: Bytes
         "application/problem+json"
     };
     headers.insert("content-type", axum::http::HeaderValue::from_static(json));
-    if status >= 400 && status != 422 {
+    if matches!(status, 429 | 503) {
         headers.insert("retry-after", axum::http::HeaderValue::from_static("1"));
     }
     response

@@ -1,0 +1,125 @@
+//! What a case puts into the worker's environment: slots, a token that can be rotated, and the address of its health check.
+//!
+//! Callers: `conformance::play`.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::cases::{Case, Setting, Step};
+use punctual_client::{HttpTransport, Method, Request, Transport as _};
+
+/// A mounted secret changes some time after its token did. This many requests are rejected meanwhile.
+const REJECTIONS: u32 = 2;
+
+#[derive(Default)]
+pub(super) struct Environment {
+    pub variables: Vec<(&'static str, String)>,
+    /// `None`: the server requires no token.
+    token: Option<Token>,
+    health: Option<SocketAddr>,
+}
+
+struct Token {
+    directory: TempDir,
+    generation: u32,
+    rejections: u32,
+}
+
+impl Token {
+    fn text(&self) -> String {
+        format!("punctual_{:064x}", self.generation)
+    }
+
+    fn path(&self) -> String {
+        self.directory.path().join("token").display().to_string()
+    }
+
+    /// Renames, so that the worker never reads half a file.
+    fn save(&self) -> io::Result<()> {
+        let new = self.directory.path().join("new");
+        std::fs::write(&new, self.text())?;
+        std::fs::rename(new, self.path())
+    }
+}
+
+impl Environment {
+    pub(super) fn of(case: &Case) -> io::Result<Self> {
+        let mut environment = Self::default();
+        for step in case.steps {
+            if let Step::Given(setting) = step {
+                environment.add(*setting)?;
+            }
+        }
+        Ok(environment)
+    }
+
+    fn add(&mut self, setting: Setting) -> io::Result<()> {
+        let variable = match setting {
+            Setting::Slots(slots) => ("PUNCTUAL_SLOTS", slots.to_string()),
+            Setting::HealthCheck => {
+                let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+                self.health = Some(address);
+                ("PUNCTUAL_HEALTH_LISTEN", address.to_string())
+            }
+            Setting::TokenFile | Setting::MissingTokenFile => {
+                let token = self.token.insert(Token {
+                    directory: TempDir::new()?,
+                    generation: 1,
+                    rejections: 0,
+                });
+                match setting {
+                    Setting::TokenFile => token.save()?,
+                    _ => self.variables.push(("PUNCTUAL_TOKEN", token.text())),
+                }
+                ("PUNCTUAL_TOKEN_FILE", token.path())
+            }
+        };
+        self.variables.push(variable);
+        Ok(())
+    }
+
+    pub(super) const fn rotate_token(&mut self) {
+        if let Some(token) = &mut self.token {
+            token.generation += 1;
+            token.rejections = 0;
+        }
+    }
+
+    pub(super) fn accepts(&mut self, sent: Option<&str>) -> Result<bool, String> {
+        let Some(token) = self
+            .token
+            .as_mut()
+            .filter(|token| sent != Some(&token.text()))
+        else {
+            return Ok(true);
+        };
+        token.rejections += 1;
+        if token.generation > 1 && token.rejections == REJECTIONS {
+            token
+                .save()
+                .map_err(|why| format!("cannot write the token file: {why}"))?;
+        }
+        Ok(false)
+    }
+
+    pub(super) const fn health(&self) -> Option<SocketAddr> {
+        self.health
+    }
+}
+
+/// The status of a GET request to the worker's health check; `None`: no response.
+pub(super) async fn probe(address: Option<SocketAddr>, path: &str) -> Option<u16> {
+    let request = Request {
+        method: Method::Get,
+        url: format!("http://{}{path}", address?),
+        headers: Vec::new(),
+        token: None,
+        body: None,
+        timeout: Duration::from_secs(2),
+    };
+    let transport = HttpTransport::new(None, false).ok()?;
+    Some(transport.send(request).await.ok()?.status)
+}
