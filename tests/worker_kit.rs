@@ -1,9 +1,12 @@
-//! `punctual worker test`: the worker of this repository passes every case, and one that does nothing passes none.
+//! `punctual worker test`: the workers of this repository pass every case, and one that does nothing passes none. The Rust
+//! library also passes the suite that all client libraries share.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::process::{Command, Stdio};
+
+mod library;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_punctual");
 
@@ -16,8 +19,8 @@ case $payload in *'"fail":true'*) exit 1 ;; esac
 "#;
 
 /// Exit code, and the verdict of each case.
-fn tested(command: &[&str]) -> (Option<i32>, Vec<serde_json::Value>) {
-    let words = [&["worker", "test", "-o", "json", "--"], command].concat();
+fn tested(options: &[&str], command: &[&str]) -> (Option<i32>, Vec<serde_json::Value>) {
+    let words = [&["worker", "test", "-o", "json"], options, &["--"], command].concat();
     let run = Command::new(BINARY)
         .args(words)
         .stderr(Stdio::null())
@@ -32,21 +35,78 @@ fn tested(command: &[&str]) -> (Option<i32>, Vec<serde_json::Value>) {
     )
 }
 
-#[test]
-fn the_worker_of_this_repository_passes_every_case() {
-    let (code, verdicts) = tested(&[BINARY, "worker", "--queue", "q", "--", "sh", "-c", COMMAND]);
+fn assert_passes(options: &[&str], command: &[&str]) {
+    let (code, verdicts) = tested(options, command);
     let failed: Vec<_> = verdicts.iter().filter(|v| v["passed"] != true).collect();
     assert!(failed.is_empty(), "{failed:#?}");
     assert_eq!(code, Some(0));
-    assert!(verdicts.len() > 10, "{}", verdicts.len());
+    assert!(verdicts.len() > 25, "{}", verdicts.len());
 }
 
 #[test]
-fn a_program_that_is_no_worker_passes_none() {
-    let (code, verdicts) = tested(&["true"]);
-    assert!(
-        verdicts.iter().all(|v| v["passed"] == false),
-        "{verdicts:#?}"
+fn the_worker_of_this_repository_passes_every_case() {
+    let (_, all) = tested(&[], &["true"]);
+    let names = all.iter().filter_map(|verdict| verdict["case"].as_str());
+    // A command cannot set progress, and the command line always rejects a missing token file.
+    let names = names.filter(|name| !name.ends_with("progress") && *name != "no-token-file");
+    let options: Vec<_> = names.flat_map(|name| ["--case", name]).collect();
+    assert_passes(
+        &options,
+        &[
+            BINARY, "worker", "--quiet", "-q", "q", "--", "sh", "-c", COMMAND,
+        ],
     );
-    assert_eq!(code, Some(1));
+}
+
+/// It starts itself again as the library's program, which saves linking another binary.
+#[test]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the variable tells the two roles apart"
+)]
+fn the_rust_library_passes_every_case_and_the_shared_suite() {
+    if std::env::var("IS_LIBRARY_PROGRAM").is_ok() {
+        return library::main();
+    }
+    let this = std::env::current_exe().expect("a path");
+    let name = "worker_kit::the_rust_library_passes_every_case_and_the_shared_suite";
+    let program = [
+        "env",
+        "IS_LIBRARY_PROGRAM=1",
+        this.to_str().expect("text"),
+        "--exact",
+        name,
+        "--nocapture",
+    ];
+    assert_passes(&["--strict"], &program);
+    let suite = Command::new("python3")
+        .args([
+            concat!(env!("CARGO_MANIFEST_DIR"), "/clients/tests/test_rules.py"),
+            "--",
+        ])
+        .args(program)
+        .env("PUNCTUAL_BIN", BINARY)
+        .output()
+        .expect("python3 runs");
+    assert!(
+        suite.status.success(),
+        "{}",
+        String::from_utf8_lossy(&suite.stderr)
+    );
+}
+
+#[test]
+fn a_program_that_is_no_worker_passes_none_and_newer_cases_only_warn() {
+    for (options, required) in [(&[][..], 19), (&["--strict"], 35)] {
+        let (code, verdicts) = tested(options, &["true"]);
+        assert!(
+            verdicts.iter().all(|v| v["passed"] == false),
+            "{verdicts:#?}"
+        );
+        assert_eq!(
+            verdicts.iter().filter(|v| v["required"] == true).count(),
+            required
+        );
+        assert_eq!(code, Some(1));
+    }
 }

@@ -153,20 +153,14 @@ impl Connection {
     )]
     pub(super) fn given_token(&self) -> Result<Option<ApiToken>, Failure> {
         const NAME: &str = "PUNCTUAL_TOKEN";
-        let (place, text) = match &self.token_file {
-            Some(path) => {
-                let unreadable =
-                    |why| Failure::usage(format!("{} cannot be read: {why}", path.display()));
-                let text = punctual_base::text::read_secret(path).map_err(unreadable)?;
-                (path.display().to_string(), text)
+        let token = match (&self.token_file, std::env::var(NAME)) {
+            (Some(path), _) => ApiToken::from_file(path).map_err(|why| why.to_string()),
+            (None, Ok(text)) if !text.is_empty() => {
+                ApiToken::read(&text).map_err(|why| format!("{NAME} {why}"))
             }
-            None => match std::env::var(NAME) {
-                Ok(text) if !text.is_empty() => (NAME.to_owned(), text),
-                _ => return Ok(None),
-            },
+            (None, _) => return Ok(None),
         };
-        let wrong = |why| Failure::usage(format!("{place} {why}"));
-        ApiToken::read(&text).map(Some).map_err(wrong)
+        token.map(Some).map_err(Failure::usage)
     }
 
     /// The given token, else that of `punctual login`. A JWT file takes the place of a saved sign-in.

@@ -103,6 +103,9 @@ pub(super) struct Run {
     /// When draining, stop commands that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
+    /// Serve GET /healthz (liveness) and /readyz (connected and not draining) at this address, such as 0.0.0.0:8081.
+    #[arg(long, env = "PUNCTUAL_HEALTH_LISTEN", value_name = "HOST:PORT")]
+    health_listen: Option<String>,
     /// Also copy each command's output to the worker's own output.
     #[arg(long)]
     pass_output: bool,
@@ -239,10 +242,12 @@ pub(super) async fn run(
     }
     let (shutdown, drain) = worker::shutdown();
     let signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
+    let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
     let ended = match args.http {
         true => {
             let calls = args.calls(connection, watch)?;
             Worker::new(settings, client, calls)
+                .health_listen(health)
                 .without_prefetch()
                 .run(drain)
                 .await
@@ -250,6 +255,7 @@ pub(super) async fn run(
         false => {
             let processes = args.processes(watch);
             Worker::new(settings, client, processes)
+                .health_listen(health)
                 .without_prefetch()
                 .run(drain)
                 .await

@@ -26,8 +26,8 @@ impl Client {
 }
 
 impl Options {
-    /// Reads `PUNCTUAL_TENANT`, `PUNCTUAL_CA_FILE`, and `PUNCTUAL_TOKEN_FILE` or else `PUNCTUAL_TOKEN`. An empty variable
-    /// counts as unset.
+    /// Reads `PUNCTUAL_TENANT`, `PUNCTUAL_CA_FILE`, and `PUNCTUAL_TOKEN_FILE` or else `PUNCTUAL_TOKEN`, which is also used if
+    /// that file does not exist. An empty variable counts as unset. See [`ApiToken::from_file`].
     ///
     /// # Errors
     /// [`Error::Settings`] when a variable or the file that it names cannot be used.
@@ -44,10 +44,12 @@ impl Options {
             let read = text::read_pem(&path).map(|pem| Authorities::read(&pem));
             options.authorities = Some(from(&format!("PUNCTUAL_CA_FILE: {path}"), read)?);
         }
-        if let Some(path) = get("PUNCTUAL_TOKEN_FILE") {
-            let read = text::read_secret(&path).map(|token| ApiToken::read(&token));
-            options.token = Some(from(&format!("PUNCTUAL_TOKEN_FILE: {path}"), read)?);
-        } else if let Some(token) = get("PUNCTUAL_TOKEN") {
+        let inline = get("PUNCTUAL_TOKEN");
+        let is_usable =
+            |path: &String| inline.is_none() || !matches!(std::fs::exists(path), Ok(false));
+        if let Some(path) = get("PUNCTUAL_TOKEN_FILE").filter(is_usable) {
+            options.token = Some(from("PUNCTUAL_TOKEN_FILE:", Ok(ApiToken::from_file(path)))?);
+        } else if let Some(token) = inline {
             options.token = Some(from("PUNCTUAL_TOKEN", Ok(ApiToken::read(&token)))?);
         }
         Ok(options)
@@ -64,7 +66,7 @@ fn from<T>(source: &str, read: io::Result<Result<T, Error>>) -> Result<T, Error>
     clippy::disallowed_methods,
     reason = "the caller asks for the environment"
 )]
-fn variable(name: &str) -> Option<String> {
+pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
@@ -93,7 +95,7 @@ mod tests {
             ("acme", "from-file")
         );
         assert_eq!(
-            options(&[inline]).unwrap().token.unwrap().as_str(),
+            options(&[file, inline]).unwrap().token.unwrap().as_str(),
             "inline"
         );
         for missing in [file, ("PUNCTUAL_CA_FILE", file.1)] {

@@ -45,6 +45,19 @@ impl Error {
         }
     }
 
+    /// Whether the response came from something other than Punctual, such as a proxy or a login page.
+    pub(crate) fn is_foreign(&self) -> bool {
+        match self {
+            // A gateway's JSON may have a `code`, but Punctual's also repeats the status.
+            Self::Problem(problem) => {
+                problem.status == 0
+                    || matches!(problem.code.as_str(), "not_punctual" | "redirected")
+            }
+            Self::Unreadable { .. } => true,
+            Self::Settings(_) | Self::Unavailable { .. } => false,
+        }
+    }
+
     /// When the server wants to be asked again.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {

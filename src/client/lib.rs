@@ -83,6 +83,7 @@ pub mod task;
 mod tenants;
 mod tls;
 mod token;
+mod token_file;
 mod transport;
 pub mod worker;
 
@@ -161,6 +162,9 @@ pub struct Client {
     /// `None`: see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::Leader>>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
+    /// Whether the token comes from a file that is read again after a 401.
+    rereads_token: bool,
+    key_limits: Arc<task::KeyLimitCache>,
 }
 
 /// The requests whose bodies are objects of [`wire::v1`], with all their fields. [`Client::v1`] returns it, and all other
@@ -195,8 +199,17 @@ impl Client {
         transport: Arc<dyn Transport>,
         options: Options,
     ) -> Self {
+        let from_file = options
+            .token
+            .as_ref()
+            .filter(|token| token.file().is_some());
         Self {
-            transport,
+            transport: match from_file {
+                Some(token) => Arc::new(token_file::Rereading::new(transport, token)),
+                None => transport,
+            },
+            rereads_token: from_file.is_some(),
+            key_limits: Arc::default(),
             servers: Arc::new(servers),
             options,
             forces: false,
@@ -311,7 +324,13 @@ impl Client {
         let (at, answer) = self.one_try(&call, deadline).await;
         match answer {
             Verdict::Done(response) => Answer::read(&response, &self.unknown),
-            Verdict::Refused(error) => Err(error),
+            Verdict::Refused(error) => {
+                // The proxy in front of another server may work.
+                if error.is_foreign() {
+                    self.servers.leave(at);
+                }
+                Err(error)
+            }
             Verdict::Again {
                 error, elsewhere, ..
             } => {

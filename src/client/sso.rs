@@ -42,6 +42,7 @@ impl Client {
         };
         Self {
             transport: Arc::new(Renewing(Arc::new(source))),
+            rereads_token: true,
             ..self
         }
     }

@@ -7,12 +7,12 @@
 //! use punctual_client::task::{Task, Tasks};
 //! use punctual_client::worker::{self, Worker};
 //!
-//! #[derive(serde::Serialize, serde::Deserialize)]
+//! #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 //! struct Mail {
 //!     to: String,
 //! }
 //!
-//! const SEND_MAIL: Task<Mail, String> = Task::new("send_mail").queue("email").max_attempts(5);
+//! const SEND_MAIL: Task<Mail, String> = Task::checked("send_mail").queue("email").max_attempts(5);
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::from_env()?;
@@ -25,28 +25,36 @@
 //!
 //! // In the worker:
 //! let tasks = Tasks::new().register(&SEND_MAIL, |mail, _work| async move { Ok(format!("sent to {}", mail.to)) });
-//! let (_shutdown, drain) = worker::shutdown();
-//! Worker::new(tasks.settings(16), client, tasks).run(drain).await?;
+//! Worker::new(tasks.settings(16), client, tasks).run(worker::drain_on_signals()?).await?;
 //! # Ok(())
 //! # }
 //! ```
 
+use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::marker::PhantomData;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::Instant;
 
-use crate::{Client, Error};
-use punctual_wire::{
-    Cancel, CancelResult, Execution, ExecutionState, Json, OnConflict, Span, SubmitExecution,
-    Unique,
-};
+use crate::{Answer, Client, Error};
+use punctual_wire::{Cancel, CancelResult, Execution, ExecutionState, Span, SubmitExecution};
 
+mod bulk;
+mod new_job;
 mod registry;
+mod values;
 
+pub use bulk::Bulk;
+pub(crate) use new_job::KeyLimitCache;
+pub use new_job::NewJob;
 pub use registry::{TaskError, Tasks};
+use values::ReadBack;
+
+/// The server responds when a wait is over, and that response needs time to arrive.
+const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// A kind of job with arguments `A` and a result `R`. The application and the worker share it, usually as a constant.
 pub struct Task<A, R = ()> {
@@ -55,11 +63,34 @@ pub struct Task<A, R = ()> {
     max_attempts: Option<u32>,
     priority: Option<u8>,
     timeout: Option<Duration>,
-    types: PhantomData<fn(A) -> R>,
+    expires_after: Option<Duration>,
+    concurrency_key: Option<&'static str>,
+    key_limit: Option<u32>,
+    is_unique_by_args: bool,
+    retries_invalid_arguments: bool,
+    /// The checks of the arguments and the result; see [`Task::checked`].
+    read_back: Option<(ReadBack<A>, ReadBack<R>)>,
+}
+
+impl<A, R> Task<A, R>
+where
+    A: Serialize + DeserializeOwned + PartialEq + Debug,
+    R: Serialize + DeserializeOwned + PartialEq + Debug,
+{
+    /// Like [`Task::new`], but guarantees that arguments and results arrive intact. Each value is read back from its JSON and
+    /// compared, which catches skipped fields and ambiguous untagged enums. If it differs, `enqueue` or
+    /// [`JobHandle::result`] returns an error that names the field.
+    #[must_use]
+    pub const fn checked(kind: &'static str) -> Self {
+        let mut task = Self::new(kind);
+        task.read_back = Some((values::read_back::<A>, values::read_back::<R>));
+        task
+    }
 }
 
 impl<A, R> Task<A, R> {
-    /// A task in the queue `default`, with that queue's defaults.
+    /// A task in the queue `default`, with that queue's defaults. Values that JSON would turn into `null`, such as NaN or
+    /// `Some(None)`, are errors. Prefer [`Task::checked`], which catches every change.
     #[must_use]
     pub const fn new(kind: &'static str) -> Self {
         Self {
@@ -68,7 +99,12 @@ impl<A, R> Task<A, R> {
             max_attempts: None,
             priority: None,
             timeout: None,
-            types: PhantomData,
+            expires_after: None,
+            concurrency_key: None,
+            key_limit: None,
+            is_unique_by_args: false,
+            retries_invalid_arguments: false,
+            read_back: None,
         }
     }
 
@@ -99,6 +135,44 @@ impl<A, R> Task<A, R> {
         self.timeout = Some(limit);
         self
     }
+
+    /// Lets a job expire if it has not started this long after it was due.
+    #[must_use]
+    pub const fn expires_after(mut self, time: Duration) -> Self {
+        self.expires_after = Some(time);
+        self
+    }
+
+    /// Sets the concurrency key. It limits nothing without [`Task::key_limit`] or a limit that is set on the server.
+    #[must_use]
+    pub const fn concurrency_key(mut self, key: &'static str) -> Self {
+        self.concurrency_key = Some(key);
+        self
+    }
+
+    /// Lets at most this many jobs with the same concurrency key run at once. A client stores the limit on the server when it
+    /// first uses a key, so its token must be allowed to limit keys. For many keys, use the queue's `max_leased_per_key`.
+    #[must_use]
+    pub const fn key_limit(mut self, slots: u32) -> Self {
+        self.key_limit = Some(slots);
+        self
+    }
+
+    /// While an open job of this task has the same arguments, enqueueing returns that job. The order of a map's keys does not
+    /// matter, but that of a `HashSet` does.
+    #[must_use]
+    pub const fn unique_by_args(mut self) -> Self {
+        self.is_unique_by_args = true;
+        self
+    }
+
+    /// Retries a job whose payload is not an `A`, so that a newer worker can take it during a rolling deploy. By default the
+    /// job becomes a dead letter at once.
+    #[must_use]
+    pub const fn retry_invalid_arguments(mut self) -> Self {
+        self.retries_invalid_arguments = true;
+        self
+    }
 }
 
 impl<A: Serialize, R> Task<A, R> {
@@ -116,6 +190,7 @@ impl<A: Serialize, R> Task<A, R> {
             kind: Some(self.kind.to_owned()),
             queue: Some(self.queue.to_owned()),
             priority: self.priority,
+            concurrency_key: self.concurrency_key.map(str::to_owned),
             ..SubmitExecution::default()
         };
         if self.max_attempts.is_some() {
@@ -124,77 +199,29 @@ impl<A: Serialize, R> Task<A, R> {
         if let Some(limit) = self.timeout {
             body.timeouts.get_or_insert_default().attempt = Some(Span(limit.into()));
         }
-        let payload = Json::from_value(arguments).map_err(|why| {
+        let payload = values::encode(
+            arguments,
+            self.read_back.map(|(of_arguments, _)| of_arguments),
+        )
+        .map_err(|why| {
             Error::Settings(format!(
-                "the arguments of {} cannot be written as JSON: {why}",
+                "the arguments of {} cannot be sent: {why}",
                 self.kind
             ))
         });
-        NewJob {
-            body,
-            payload,
-            result: PhantomData,
+        let key = payload
+            .as_ref()
+            .ok()
+            .filter(|_| self.is_unique_by_args)
+            .map(|json| format!("{}:{}", self.kind, values::digest(json)));
+        let mut job = NewJob::new(body, payload, self.key_limit);
+        if let Some(time) = self.expires_after {
+            job = job.expires_after(time);
         }
-    }
-}
-
-/// A job that has not been submitted yet.
-#[must_use = "nothing is submitted until `enqueue` is awaited"]
-pub struct NewJob<R> {
-    body: SubmitExecution,
-    payload: Result<Json, Error>,
-    result: PhantomData<fn() -> R>,
-}
-
-impl<R> NewJob<R> {
-    /// Runs the job after this time.
-    pub fn delay(self, delay: Duration) -> Self {
-        self.configure(|body| body.delay = Some(Span(delay.into())))
-    }
-
-    /// Runs the job at this time.
-    pub fn run_at(self, time: impl Into<SystemTime>) -> Self {
-        let since = time.into().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let epoch = punctual_wire::Instant::default();
-        let at = epoch.0.plus(since.into());
-        self.configure(|body| body.due_at = Some(punctual_wire::Instant(at)))
-    }
-
-    /// While an open job has this key, enqueueing returns that job and creates no other.
-    pub fn unique_key(self, key: impl Into<String>) -> Self {
-        let unique = Unique {
-            key: key.into(),
-            on_conflict: Some(OnConflict::ReturnExisting),
-        };
-        self.configure(|body| body.unique = Some(unique))
-    }
-
-    /// Sets any other field of the submission, such as `labels` or `concurrency_key`.
-    pub fn configure(mut self, change: impl FnOnce(&mut SubmitExecution)) -> Self {
-        change(&mut self.body);
-        self
-    }
-
-    /// The job as a submission, for example for [`Client::add_to_batch`].
-    ///
-    /// # Errors
-    /// [`Error::Settings`] when the arguments cannot be written as JSON.
-    pub fn into_submission(mut self) -> Result<SubmitExecution, Error> {
-        self.body.payload = self.payload?;
-        Ok(self.body)
-    }
-
-    /// Submits the job. Concurrent submissions share batch requests.
-    ///
-    /// # Errors
-    /// [`Error::Settings`] when the arguments cannot be written as JSON; otherwise as [`Client::submit_execution`].
-    pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
-        let id = client.submit_for_id(&self.into_submission()?).await?;
-        Ok(JobHandle {
-            client: client.clone(),
-            id,
-            result: PhantomData,
-        })
+        match key {
+            Some(key) => job.unique_key(key),
+            None => job,
+        }
     }
 }
 
@@ -215,7 +242,7 @@ pub enum ResultError {
     /// The job became a dead letter, expired or was cancelled. Its attempts hold the errors.
     #[error("job {} ended as {}", .0.execution_id, .0.state.as_str())]
     Failed(Box<Execution>),
-    /// The job succeeded, but its result is not of the task's type, or the token may not read results.
+    /// The job succeeded, but its result was not stored or is not of the task's type, or the token may not read results.
     #[error("the job succeeded, but its result cannot be read: {0}")]
     Unreadable(serde_json::Error),
     /// The server could not be asked.
@@ -244,7 +271,8 @@ impl<R> JobHandle<R> {
 }
 
 impl<R: DeserializeOwned> JobHandle<R> {
-    /// Waits until the job has ended, and returns its result.
+    /// Waits until the job has ended, and returns its result. If the server is down or slow, it returns at most two seconds
+    /// after `timeout`.
     ///
     /// # Errors
     /// See [`ResultError`].
@@ -252,10 +280,27 @@ impl<R: DeserializeOwned> JobHandle<R> {
         let began = Instant::now();
         loop {
             let left = timeout.saturating_sub(began.elapsed());
-            let execution = self.client.get_execution(&self.id, left).await?.value;
+            let read = self.client.get_execution(&self.id, left);
+            let read = tokio::time::timeout(left.saturating_add(RESPONSE_TIME), read).await;
+            let silent = |_| Error::Unavailable {
+                server: self.client.servers.current().1.to_owned(),
+                cause: format!("no response within the timeout of {timeout:?}"),
+                retry_after: None,
+            };
+            let Answer {
+                value: execution,
+                text,
+                ..
+            } = read.map_err(silent)??;
             match execution.state {
+                // A task without a result has none to hide.
+                ExecutionState::Succeeded if size_of::<R>() > 0 && is_hidden(&execution, &text) => {
+                    let why = "the token may not read results; create it with --payloads";
+                    return Err(ResultError::Unreadable(serde::de::Error::custom(why)));
+                }
                 ExecutionState::Succeeded => {
-                    return execution.result.parse().map_err(ResultError::Unreadable);
+                    return values::decode_result(&execution.result)
+                        .map_err(ResultError::Unreadable);
                 }
                 // A newer server may have final states that this version does not know.
                 state if state.is_final() || execution.finished_at.is_some() => {
@@ -266,4 +311,10 @@ impl<R: DeserializeOwned> JobHandle<R> {
             }
         }
     }
+}
+
+/// A token that may not read results gets `null`, which an `Option` would take for `None`. It also gets no `payload` field.
+fn is_hidden(execution: &Execution, text: &str) -> bool {
+    let fields = || serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text);
+    execution.result.is_null() && fields().is_ok_and(|fields| !fields.contains_key("payload"))
 }

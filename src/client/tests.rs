@@ -15,6 +15,10 @@ use tokio::time::Instant;
 use super::*;
 use punctual_wire::SubmitExecution;
 
+mod tasks;
+mod token_file;
+mod values;
+
 type Step = Result<Response, TransportError>;
 
 #[derive(Default)]

@@ -3,6 +3,7 @@
 //! Invariant: its text is in no message, log line or debug output.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::lists::paged;
@@ -11,8 +12,17 @@ use punctual_wire::v1::{CreateToken, NewToken, Token};
 use punctual_wire::{Page, RotateToken};
 
 /// An API token, sent with every call.
-#[derive(Clone, PartialEq, Eq)]
-pub struct ApiToken(Arc<str>);
+#[derive(Clone, Eq)]
+pub struct ApiToken {
+    text: Arc<str>,
+    file: Option<Arc<Path>>,
+}
+
+impl PartialEq for ApiToken {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
 
 impl fmt::Debug for ApiToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,7 +38,10 @@ impl ApiToken {
     pub fn read(text: &str) -> Result<Self, Error> {
         let text = punctual_wire::text::trim(text);
         match !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic()) {
-            true => Ok(Self(Arc::from(text))),
+            true => Ok(Self {
+                text: Arc::from(text),
+                file: None,
+            }),
             false => Err(Error::Settings(
                 "is not a token: it is empty, or contains whitespace or non-ASCII characters"
                     .into(),
@@ -36,8 +49,32 @@ impl ApiToken {
         }
     }
 
+    /// Reads a token from a file. A client with this token reads the file again whenever the server responds with 401, so the
+    /// token can be rotated while the client runs.
+    ///
+    /// # Errors
+    /// [`Error::Settings`], which names the file and says nothing of its text.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let path = path.as_ref();
+        let wrong = |why: String| Error::Settings(format!("{} {why}", path.display()));
+        let text = punctual_wire::text::read_secret(path)
+            .map_err(|why| wrong(format!("cannot be read: {why}")))?;
+        let mut token = Self::read(&text).map_err(|why| wrong(why.to_string()))?;
+        // Reading a pipe again could block for ever.
+        token.file = path.is_file().then(|| {
+            std::path::absolute(path)
+                .unwrap_or_else(|_| path.into())
+                .into()
+        });
+        Ok(token)
+    }
+
+    pub(super) fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
+    }
+
     pub(super) fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 }
 

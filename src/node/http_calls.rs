@@ -188,7 +188,9 @@ async fn work(
         let own = Arc::clone(&making);
         let run = move |work| Arc::clone(&own).call(work);
         // A request takes a network round trip, so prefetching would gain little.
-        let worker = Worker::new(settings(), calls.clone(), run).without_prefetch();
+        let worker = Worker::new(settings(), calls.clone(), run)
+            .without_prefetch()
+            .health_listen(None);
         making.is_running.store(true, Ordering::Relaxed);
         let ended = AssertUnwindSafe(worker.run(drain.clone()))
             .catch_unwind()

@@ -110,7 +110,9 @@ impl Provider {
             }
             std::future::pending().await
         };
-        let worker = Worker::new(settings, client.clone(), attempts).without_prefetch();
+        let worker = Worker::new(settings, client.clone(), attempts)
+            .without_prefetch()
+            .health_listen(None);
         tokio::select! {
             ended = worker.run(drain) => ended.map(drop),
             never = events => never,

@@ -3,6 +3,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
 use std::panic::Location;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,7 +11,8 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Task;
+use super::bulk::{Bulk, Groups};
+use super::{Task, values};
 use crate::worker::{Handler, Outcome, Settings, Work};
 use punctual_wire::Json;
 
@@ -34,7 +36,7 @@ impl Tasks {
     }
 
     /// Runs `function` for the jobs of `task`, replacing an earlier function for the same kind. A job whose payload is not
-    /// an `A` becomes a dead letter at once.
+    /// an `A` becomes a dead letter at once, unless the task has [`Task::retry_invalid_arguments`].
     #[must_use]
     pub fn register<A, R, F, Fut>(mut self, task: &Task<A, R>, function: F) -> Self
     where
@@ -43,25 +45,47 @@ impl Tasks {
         F: Fn(A, Work) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<R, TaskError>> + Send + 'static,
     {
+        let read_back = task.read_back.map(|(_, of_result)| of_result);
+        let outcome = move |result: R| Outcome::Success {
+            result: values::encode_result(&result, read_back),
+        };
+        let invalid = match task.retries_invalid_arguments {
+            true => Outcome::fail,
+            false => Outcome::fail_for_good,
+        };
         let run = move |work: Work| match work.payload() {
             Ok(arguments) => {
                 let running = function(arguments, work);
-                async move {
-                    running
-                        .await
-                        .map_or_else(|error| error.0, |result| Outcome::success_with(&result))
-                }
-                .boxed()
+                async move { running.await.map_or_else(|error| error.0, outcome) }.boxed()
             }
-            Err(error) => {
-                std::future::ready(Outcome::fail_for_good("Payload", error.to_string())).boxed()
-            }
+            Err(error) => std::future::ready(invalid("Payload", error.to_string())).boxed(),
         };
         self.functions.insert(task.kind, Box::new(run));
         if !self.queues.contains(&task.queue) {
             self.queues.push(task.queue);
         }
         self
+    }
+
+    /// Runs `function` for several jobs of `task` at once. It must return one result for each job, in the same order. Each job
+    /// takes one of the worker's slots, so the worker needs at least [`Bulk::max_size`] slots to fill a group.
+    ///
+    /// The function is dropped when the leases of all its jobs have ended. [`Work::stopped`] tells when one job should stop.
+    #[must_use]
+    pub fn register_bulk<A, R, F, Fut>(self, task: &Task<A, R>, bulk: Bulk, function: F) -> Self
+    where
+        A: DeserializeOwned + Send + 'static,
+        R: Serialize + Send + 'static,
+        F: Fn(Vec<(A, Work)>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Vec<Result<R, TaskError>>> + Send + 'static,
+    {
+        let groups = Arc::new(Groups::new(
+            bulk,
+            Box::new(move |jobs| function(jobs).boxed()),
+        ));
+        self.register(task, move |arguments, work| {
+            Arc::clone(&groups).join(arguments, work)
+        })
     }
 
     /// Settings for a worker that claims exactly these tasks, and runs `slots` jobs at a time. Its queues take turns.

@@ -24,15 +24,21 @@ pub(super) async fn attend<H: Handler>(
     handler: Arc<H>,
     ended: mpsc::UnboundedSender<Ended>,
 ) {
+    let is_confirmed = held.confirmed().await;
     let began = tokio::time::Instant::now();
-    let outcome = if held.confirmed().await {
+    let outcome = if is_confirmed {
         let work = Work {
             held: Arc::clone(&held),
         };
-        let task = AbortOnDrop(spawn(
-            work.clone()
-                .in_scope(async move { handler.run(work).await }),
-        ));
+        let task = AbortOnDrop(spawn(work.clone().in_scope(async move {
+            match work.held.renewal_tried().await {
+                true => handler.run(work).await,
+                false => Outcome::Release {
+                    delay: std::time::Duration::ZERO,
+                    reason: "the job was stopped before it started".into(),
+                },
+            }
+        })));
         let is_over =
             |outcome: &Outcome| H::ENDS_LEASE && matches!(outcome, Outcome::Success { .. });
         finish(task, &held)
@@ -41,6 +47,9 @@ pub(super) async fn attend<H: Handler>(
     } else {
         None
     };
+    if outcome.is_some() {
+        held.flush_progress().await;
+    }
     let took = began.elapsed();
     // The loop is gone only when the worker is: then nobody is left to report.
     let _worker_gone = ended.send(Ended {

@@ -50,6 +50,11 @@ pub trait LeaseCalls: Send + Sync + 'static {
         self.report(body)
     }
 
+    /// Whether a rejected token may be replaced while the worker runs. The worker then retries for a while after a 401.
+    fn rereads_token(&self) -> bool {
+        false
+    }
+
     /// Appends the output of running jobs.
     fn append_logs(&self, _body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
         Box::pin(async {
@@ -61,6 +66,10 @@ pub trait LeaseCalls: Send + Sync + 'static {
 }
 
 impl LeaseCalls for Client {
+    fn rereads_token(&self) -> bool {
+        self.rereads_token
+    }
+
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
         Box::pin(async move { Ok(self.claim_with_logs(claim, Vec::new()).await?.base) })
     }

@@ -12,15 +12,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::health::Health;
 use super::log::Buffer;
 use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseAdded, LeaseRef, RenewItem};
+
+/// How long new progress waits for more, so that a job sends at most two renewals a second.
+const PROGRESS_DELAY: Duration = Duration::from_millis(500);
+/// Longest time for which a report waits for the job's last progress.
+const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Enough for the other jobs of the same claim to start.
+const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
 
 /// Why a handler should stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,13 +82,34 @@ struct State {
     hard_stop_at: Option<Instant>,
     /// When the attempt's time limit is reached, at the latest.
     time_up: Option<Instant>,
+    /// Progress that waits for a renewal.
     progress: Option<Json>,
+    /// Whether a renewal with progress is under way.
+    is_sending_progress: bool,
+}
+
+impl State {
+    /// Brings the next renewal forward if there is progress to send.
+    fn schedule_progress(&mut self) {
+        if self.progress.is_some() {
+            // A job that has ended sets no more.
+            let delay = if self.phase == Phase::Running {
+                PROGRESS_DELAY
+            } else {
+                Duration::ZERO
+            };
+            self.renew_at = self.renew_at.min(Instant::now() + delay);
+        }
+    }
 }
 
 /// One lease.
 pub(super) struct Held {
     lease: Lease,
     pub(super) added: LeaseAdded,
+    pub(super) table: Weak<Table>,
+    /// Its claim asked for start confirmation: until it is renewed, losing it costs no attempt.
+    pub(super) needs_confirmation: bool,
     reference: LeaseRef,
     stop_grace: Duration,
     /// Most time between the notice and the end that a time limit makes.
@@ -116,11 +145,14 @@ impl Held {
             hard_stop_at: None,
             time_up: limit.map(|limit| received + limit),
             progress: None,
+            is_sending_progress: false,
         };
         Self {
             reference: lease.reference(),
             lease,
             added: LeaseAdded::default(),
+            table: Weak::new(),
+            needs_confirmation: false,
             stop_grace,
             // A tenth: most of the time is for the work.
             limit_notice: limit.unwrap_or_default() / 10,
@@ -142,13 +174,93 @@ impl Held {
     }
 
     pub(super) fn set_progress(&self, progress: Json) {
-        self.state.send_modify(|s| s.progress = Some(progress));
+        let is_first = self.state.send_if_modified(|s| {
+            let is_first = s.progress.replace(progress).is_none();
+            if is_first {
+                s.schedule_progress();
+            }
+            is_first
+        });
+        if is_first {
+            self.wake_renewals();
+        }
     }
 
-    /// Puts back progress that was not delivered, unless the handler has set a newer value.
-    pub(super) fn restore_progress(&self, progress: Json) {
-        self.state
-            .send_modify(|s| _ = s.progress.get_or_insert(progress));
+    /// For a job that has ended: sends its last progress, because the server stores progress only from renewals. It gives up
+    /// in time for the report, which matters more.
+    pub(super) async fn flush_progress(&self) {
+        let is_settled = |s: &State| {
+            (s.progress.is_none() && !s.is_sending_progress)
+                || matches!(s.stop, Some(Stop::LeaseLost(_)))
+        };
+        let end = match &*self.state.borrow() {
+            s if is_settled(s) => return,
+            s => s.time_up.map_or(s.deadline, |at| at.min(s.deadline)),
+        };
+        self.state.send_modify(|s| {
+            s.phase = Phase::Ended;
+            s.schedule_progress();
+        });
+        self.wake_renewals();
+        let wait = (end.saturating_duration_since(Instant::now()) / 2).min(PROGRESS_WAIT_MAX);
+        let mut watch = self.state.subscribe();
+        if tokio::time::timeout(wait, watch.wait_for(is_settled))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                execution = self.reference.execution_id,
+                "a job's last progress could not be sent before its outcome"
+            );
+        }
+    }
+
+    /// Makes the handler wait for an accepted renewal, which tells the server that the job has started.
+    pub(super) fn require_confirmation(&self) {
+        self.state.send_modify(|s| {
+            s.unconfirmed_until.get_or_insert(s.deadline);
+            s.renew_at = Instant::now();
+        });
+        self.wake_renewals();
+    }
+
+    fn wake_renewals(&self) {
+        if let Some(table) = self.table.upgrade() {
+            table.wake();
+        }
+    }
+
+    /// A crash of the worker would make the job a dead letter.
+    pub(super) const fn is_last_attempt(&self) -> bool {
+        self.lease.attempt == self.lease.max_attempts
+    }
+
+    /// How long the job may be kept waiting after it was given a slot: a tenth of its time limit.
+    pub(super) const fn longest_wait(&self) -> Duration {
+        match self.lease.deadline_at {
+            _ if self.is_last_attempt() => LAST_ATTEMPT_WAIT,
+            Some(_) => self.limit_notice,
+            None => Duration::MAX,
+        }
+    }
+
+    /// Resolves when the worker drains or is gone.
+    pub(super) async fn draining(&self) {
+        if let Some(health) = self.table.upgrade().map(|table| Arc::clone(&table.health)) {
+            health.draining().await;
+        }
+    }
+
+    /// Waits while a renewal is due, so that handlers that block one after another leave time for it. `false`: the handler
+    /// was told to stop meanwhile.
+    pub(super) async fn renewal_tried(&self) -> bool {
+        let is_tried = |s: &State| Instant::now() < s.renew_at;
+        let mut watch = self.state.subscribe();
+        tokio::select! {
+            biased;
+            _ = watch.wait_for(is_tried) => true,
+            _ = self.stopped() => false,
+        }
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
@@ -187,15 +299,20 @@ impl Held {
             s.deadline = s.deadline.max(deadline(sent, length));
             s.renew_at = sent + length / 3;
             s.unconfirmed_until = None;
+            s.is_sending_progress = false;
+            s.schedule_progress();
             // Each answer tells the same end; the one that travelled fastest tells it best.
             s.time_up = s.time_up.into_iter().chain(time_up).min();
         });
     }
 
-    /// A renewal failed: try again in a moment.
-    pub(super) fn renewal_failed(&self, pause: Duration) {
-        self.state
-            .send_modify(|s| s.renew_at = Instant::now() + pause.min(s.lease / 6));
+    /// A renewal failed: try again in a moment. `unsent` progress goes with it, unless the handler has set a newer value.
+    pub(super) fn renewal_failed(&self, pause: Duration, unsent: Option<Json>) {
+        self.state.send_modify(|s| {
+            s.renew_at = Instant::now() + pause.min(s.lease / 6);
+            s.progress = s.progress.take().or(unsent);
+            s.is_sending_progress = false;
+        });
     }
 
     /// When to renew next; `None` while there is nothing to renew.
@@ -211,6 +328,7 @@ impl Held {
         let mut progress = Json::null();
         let mut lease = Duration::ZERO;
         self.state.send_if_modified(|s| {
+            s.is_sending_progress = s.progress.is_some();
             progress = s.progress.take().unwrap_or_default();
             lease = s.lease;
             false
@@ -341,6 +459,7 @@ pub(super) struct Table {
     changed: Notify,
     /// The task that sends logs looks again.
     pub(super) logged: Arc<Notify>,
+    pub(super) health: Arc<Health>,
 }
 
 impl Table {

@@ -8,14 +8,17 @@
 //!    request was **sent**, less a tenth. At that moment, at the latest, the handler's future is dropped. A lease that
 //!    came late in a long poll is renewed before its handler starts. The attempt's time limit counts from when the answer
 //!    was **received**: the work gets all of it.
-//! 2. Leases are renewed every third of their length by a task of their own, which neither claims nor handlers delay. (On
-//!    a runtime with one thread, a handler that blocks that thread does: run blocking work elsewhere.)
+//! 2. Leases are renewed every third of their length by a task of their own, which neither claims nor handlers delay. Handlers
+//!    that block every thread of the runtime do delay it, so no handler starts while its renewal is due. Long blocking work
+//!    belongs in `spawn_blocking`.
 //! 3. Every handler that ends is reported until the server has answered or a minute after the lease is over; while
 //!    no report of it is under way, its lease is renewed.
 //! 4. At most [`Settings::slots`] handlers run at a time.
 //! 5. A claim without an answer is repeated with the same request id, so a lease in a lost answer is not lost.
 //! 6. While jobs are short it claims a few more than it has free slots, and releases those that do not start soon.
 //! 7. Progress, a result or an error that the server rejects affects its own job only.
+//! 8. New progress is sent with a renewal within a second, and before the job's report.
+//! 9. After its first successful request, the worker retries every response that is not Punctual's.
 //!
 //! ```text
 //! claim ──► handler runs ──► report ──► claim carries the reports of those that ended
@@ -50,12 +53,7 @@
 //! # async fn example() -> Result<(), punctual_client::Error> {
 //! let client = Client::connect("http://127.0.0.1:7070", Options::default())?;
 //! let settings = Settings { slots: 4, ..Settings::for_queues(["email"]) };
-//! let (shutdown, drain) = worker::shutdown();
-//! tokio::spawn(async move {
-//!     let _ = tokio::signal::ctrl_c().await;
-//!     shutdown.drain();
-//! });
-//! let summary = Worker::new(settings, client, send).run(drain).await?;
+//! let summary = Worker::new(settings, client, send).run(worker::drain_on_signals()?).await?;
 //! println!("{} succeeded", summary.succeeded);
 //! # Ok(())
 //! # }
@@ -67,13 +65,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
 use crate::{Error, random_id};
 use punctual_wire::{Batch, Json, Lease, ParentResult, WorkerError, limits};
 
 mod attempt;
 mod calls;
+mod health;
 mod held;
 pub mod http;
 mod log;
@@ -82,11 +79,14 @@ pub mod process;
 mod renew;
 mod report;
 mod run;
+mod shutdown;
 
 pub use calls::LeaseCalls;
 use held::Held;
 pub use held::Stop;
 pub use log::{LogWriter, log_writer};
+pub(crate) use report::left_out;
+pub use shutdown::{Drain, Shutdown, drain_on_signals, shutdown};
 
 /// Longest result that is kept, in bytes of JSON.
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
@@ -230,8 +230,8 @@ impl Work {
         self.held.added.host.as_deref()
     }
 
-    /// Sends progress along with the next renewal; a worker that takes over finds it in its lease. A value over 16 KiB is
-    /// logged and dropped; [`Work::try_set_progress`] returns the error instead.
+    /// Sends progress within a second, and before the job's outcome. The next attempt finds it in its lease. A value over
+    /// 16 KiB is logged and dropped; [`Work::try_set_progress`] returns the error instead.
     #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn set_progress(&self, progress: Json) {
         if let Err(error) = self.try_set_progress(&progress) {
@@ -269,6 +269,15 @@ impl Work {
     #[must_use]
     pub fn time_left(&self) -> Duration {
         self.held.time_left()
+    }
+
+    /// Resolves after `wait`, or sooner if the job must not be kept waiting before its work begins.
+    pub(crate) async fn may_wait_no_longer(&self, wait: Duration) {
+        tokio::select! {
+            () = tokio::time::sleep(wait.min(self.held.longest_wait())) => {}
+            () = self.held.draining() => {}
+            _ = self.stopped() => {}
+        }
     }
 }
 
@@ -373,6 +382,7 @@ pub struct Worker<H> {
     calls: Arc<dyn LeaseCalls>,
     handler: Arc<H>,
     prefetches: bool,
+    health_listen: Option<String>,
 }
 
 impl<H: Handler> Worker<H> {
@@ -383,14 +393,25 @@ impl<H: Handler> Worker<H> {
             calls: Arc::new(calls),
             handler: Arc::new(handler),
             prefetches: true,
+            health_listen: crate::environment::variable("PUNCTUAL_HEALTH_LISTEN"),
         }
     }
 
     /// Never claims more jobs than there are free slots. By default a worker whose jobs take less time than a claim holds a
-    /// few in reserve; if it crashes, those lose an attempt like the running ones.
+    /// few in reserve, but no job on its last attempt.
     #[must_use]
     pub fn without_prefetch(mut self) -> Self {
         self.prefetches = false;
+        self
+    }
+
+    /// Serves a health check at `HOST:PORT`, or none. The default is the variable `PUNCTUAL_HEALTH_LISTEN`.
+    ///
+    /// `GET /healthz` responds 200 while the worker runs. `GET /readyz` responds 200 if the latest claim or renewal succeeded
+    /// and the worker is not draining, and otherwise 503.
+    #[must_use]
+    pub fn health_listen(mut self, address: Option<&str>) -> Self {
+        self.health_listen = address.map(str::to_owned);
         self
     }
 
@@ -398,7 +419,8 @@ impl<H: Handler> Worker<H> {
     /// signs off. Needs a tokio runtime. Dropping the future drops the handlers; their leases then expire.
     ///
     /// # Errors
-    /// [`Error::Settings`] for settings out of range, or when the task that renews leases dies; [`Error::Problem`] when the server refuses the claims for good.
+    /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews leases
+    /// dies; [`Error::Problem`] when the server refuses the claims for good.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         check(&self.settings)?;
         run::run(self, shutdown).await
@@ -421,61 +443,6 @@ fn check(settings: &Settings) -> Result<(), Error> {
         return wrong("the wait time of a claim request must be at most 60s");
     }
     Ok(())
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
-    Work,
-    Drain,
-    Stop,
-}
-
-/// Ends a worker; clones end the same one.
-#[derive(Clone, Debug)]
-pub struct Shutdown(Arc<watch::Sender<Level>>);
-
-/// The worker's end of a [`Shutdown`].
-#[derive(Clone, Debug)]
-pub struct Drain(watch::Receiver<Level>);
-
-/// A switch and the worker's end of it.
-#[must_use]
-pub fn shutdown() -> (Shutdown, Drain) {
-    let (tx, rx) = watch::channel(Level::Work);
-    (Shutdown(Arc::new(tx)), Drain(rx))
-}
-
-impl Drain {
-    /// Whether the worker's [`Shutdown`] has asked it to end.
-    #[must_use]
-    pub fn is_requested(&self) -> bool {
-        *self.0.borrow() > Level::Work
-    }
-
-    /// Resolves when the worker's [`Shutdown`] asks it to end.
-    pub async fn requested(&self) {
-        run::next_level(&mut self.clone(), Level::Work).await;
-    }
-}
-
-impl Shutdown {
-    /// Claim no more, finish what is held, sign off.
-    pub fn drain(&self) {
-        self.raise(Level::Drain);
-    }
-
-    /// Stop the handlers too and give their leases back.
-    pub fn stop(&self) {
-        self.raise(Level::Stop);
-    }
-
-    fn raise(&self, to: Level) {
-        self.0.send_if_modified(|level| {
-            let rises = to > *level;
-            *level = to.max(*level);
-            rises
-        });
-    }
 }
 
 fn millis(d: Duration) -> u64 {

@@ -90,8 +90,6 @@ impl Prefetch {
 
 fn may_wait(held: &Held) -> bool {
     let lease = held.lease();
-    // If this worker crashed, a job on its last attempt would become a dead letter without having run.
-    let is_last_attempt = lease.attempt == lease.max_attempts;
     let is_urgent = lease.deadline_at.is_some() && held.time_left() < TIME_LEFT_MIN;
-    !is_last_attempt && !is_urgent
+    !held.is_last_attempt() && !is_urgent
 }

@@ -32,6 +32,7 @@ pub(super) async fn renew_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, wor
         }
         if let Some(due) = table.due_renewals(Instant::now(), BATCH_MAX) {
             send(due, calls.as_ref(), &worker_id, &mut backoff).await;
+            table.health.set_connected(backoff.failures() == 0);
         }
     }
 }
@@ -64,19 +65,18 @@ async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff
             let pause = backoff.next(error.retry_after());
             tracing::warn!(%error, leases = due.leases.len(), "leases could not be renewed");
             for (index, (held, progress)) in due.leases.iter().zip(progress).enumerate() {
-                held.renewal_failed(pause);
-                if progress.is_null() {
-                    continue;
-                }
-                if may_be_about_progress(&error, index) {
+                let mut unsent = Some(progress).filter(|progress| !progress.is_null());
+                if unsent
+                    .take_if(|_| may_be_about_progress(&error, index))
+                    .is_some()
+                {
                     let execution = &held.reference().execution_id;
                     tracing::warn!(
                         execution,
                         "a job's progress update was discarded, because the server rejected it"
                     );
-                } else {
-                    held.restore_progress(progress);
                 }
+                held.renewal_failed(pause, unsent);
             }
         }
     }

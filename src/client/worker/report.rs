@@ -200,7 +200,7 @@ fn bounded(result: Json) -> Json {
 }
 
 /// Takes the place of a result that cannot be stored.
-pub(super) fn left_out(reason: &str) -> Json {
+pub(crate) fn left_out(reason: &str) -> Json {
     let reason = cut(reason.to_owned(), &limits::REASON_BYTES);
     let note = serde_json::json!({"result_left_out": true, "reason": reason});
     Json::from_value(&note).unwrap_or_default()

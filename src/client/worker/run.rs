@@ -14,11 +14,14 @@ use tokio::time::Instant;
 
 use super::attempt::{Ended, attend};
 use super::calls::{Claimed, LeaseCalls};
+use super::health;
 use super::held::{Held, Phase, Stop, Table};
+use super::log::send_all;
 use super::prefetch::Prefetch;
 use super::renew::{renew_all, reporting};
 use super::report::{Reports, Sent};
-use super::{Drain, Handler, Level, Outcome, Settings, Summary, Worker, millis};
+use super::shutdown::{Level, next_level};
+use super::{Drain, Handler, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
 use punctual_wire::{
     Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
@@ -31,6 +34,12 @@ const CLAIM_MAX: u32 = 1_000;
 const STOPPING: &str = "the worker is stopping";
 /// How long a sign-off is tried.
 const SIGN_OFF: Duration = Duration::from_secs(5);
+
+/// How long claims that get 401 are retried. Kubernetes can take over a minute to update a mounted secret.
+const TOKEN_WAIT: Duration = Duration::from_secs(120);
+/// If the worker crashes, prefetched jobs that it has not renewed go back to their queue after this time, without spending an
+/// attempt. It is the longest time that the server allows.
+const START_CONFIRMATION: Duration = Duration::from_secs(10);
 
 type Call<T> = BoxFuture<'static, Result<T, Error>>;
 
@@ -60,6 +69,12 @@ struct Loop<H> {
     claim: Option<ClaimUnderWay>,
     report: Option<ReportUnderWay>,
     request_id: Option<String>,
+    /// Whether a claim with this request id asked for start confirmation.
+    confirms_starts: bool,
+    has_health_check: bool,
+    /// Whether a claim has ever succeeded. Before that, an unexpected response means wrong settings.
+    has_connected: bool,
+    unauthenticated_since: Option<Instant>,
     /// How many leases the latest claim asked for.
     asked: u32,
     claim_at: Instant,
@@ -84,20 +99,18 @@ pub(super) async fn run<H: Handler>(
         calls,
         handler,
         prefetches,
+        health_listen,
     } = worker;
     let (ended_tx, mut ended) = mpsc::unbounded_channel();
     let table = Arc::new(Table::default());
     let mut tasks = JoinSet::new();
-    tasks.spawn(renew_all(
-        Arc::clone(&table),
-        Arc::clone(&calls),
-        settings.worker_id.clone(),
-    ));
-    tasks.spawn(super::log::send_all(
-        Arc::clone(&table),
-        Arc::clone(&calls),
-        settings.worker_id.clone(),
-    ));
+    if let Some(address) = &health_listen {
+        let listener = health::listen(address).await?;
+        tasks.spawn(health::serve(listener, Arc::clone(&table.health)));
+    }
+    let id = || settings.worker_id.clone();
+    tasks.spawn(renew_all(Arc::clone(&table), Arc::clone(&calls), id()));
+    tasks.spawn(send_all(Arc::clone(&table), Arc::clone(&calls), id()));
     let now = Instant::now();
     let mut it = Loop {
         settings,
@@ -113,6 +126,10 @@ pub(super) async fn run<H: Handler>(
         claim: None,
         report: None,
         request_id: None,
+        confirms_starts: false,
+        has_health_check: health_listen.is_some(),
+        has_connected: false,
+        unauthenticated_since: None,
         asked: 0,
         claim_at: now,
         report_at: now,
@@ -180,6 +197,10 @@ impl<H: Handler> Loop<H> {
             && let Some(held) = self.prefetch.pop()
         {
             self.running += 1;
+            // A last attempt is confirmed only when it has a slot, so that a crash before then costs it nothing.
+            if held.needs_confirmation && held.is_last_attempt() {
+                held.require_confirmation();
+            }
             let (handler, ended) = (Arc::clone(&self.handler), self.ended_tx.clone());
             self.tasks.spawn(attend(held, handler, ended));
         }
@@ -236,7 +257,12 @@ impl<H: Handler> Loop<H> {
         let id = self.request_id.get_or_insert_with(random_id).clone();
         // A lease counts from when its claim was sent: a poll as long as the lease would return leases that are over.
         // The same holds for the leases whose reports it carries.
-        let wait = self.settings.wait.min(self.settings.lease / 3);
+        let mut wait = self.settings.wait.min(self.settings.lease / 3);
+        if self.has_health_check && !self.table.health.is_connected() {
+            // The worker is ready as soon as this claim returns.
+            wait = Duration::ZERO;
+        }
+        self.confirms_starts |= free + self.running + self.prefetch.len() > self.settings.slots;
         let labels = &self.settings.labels;
         let claim = Claim {
             worker_id: self.settings.worker_id.clone(),
@@ -247,6 +273,7 @@ impl<H: Handler> Loop<H> {
             lease_ms: Some(millis(self.settings.lease)),
             kinds: self.settings.kinds.clone(),
             labels: (!labels.is_empty()).then(|| labels.clone()),
+            start_confirmation_ms: self.confirms_starts.then(|| millis(START_CONFIRMATION)),
             reports: reports.items(),
             ..Claim::default()
         };
@@ -261,12 +288,16 @@ impl<H: Handler> Loop<H> {
 
     fn on_claim(&mut self, (sent, reports, answer): (Instant, Sent, Result<Claimed, Error>)) {
         let now = Instant::now();
+        self.table.health.set_connected(answer.is_ok());
         let (answer, added) = match answer {
             Ok(answer) => (answer.base, answer.added),
             Err(error) => return self.on_claim_failed(reports, error, now),
         };
         self.claim_backoff.reset();
         self.request_id = None;
+        self.has_connected = true;
+        self.unauthenticated_since = None;
+        let needs_confirmation = std::mem::take(&mut self.confirms_starts);
         if H::ROTATES_QUEUES {
             self.settings.queues.rotate_left(1);
         }
@@ -280,6 +311,8 @@ impl<H: Handler> Loop<H> {
             let grace = self.settings.stop_grace;
             let mut held = Held::new(lease, sent, answer.server_time, grace);
             held.added = links.next().unwrap_or_default();
+            held.table = Arc::downgrade(&self.table);
+            held.needs_confirmation = needs_confirmation;
             let held = Arc::new(held);
             if !self.table.insert(Arc::clone(&held)) {
                 continue;
@@ -290,9 +323,13 @@ impl<H: Handler> Loop<H> {
             self.summary.claimed += 1;
             if self.draining() {
                 self.give_back(&held, STOPPING);
-            } else {
-                self.prefetch.push(held);
+                continue;
             }
+            // Without this, a job that crashes its worker at once would never spend an attempt.
+            if needs_confirmation && !held.is_last_attempt() {
+                held.require_confirmation();
+            }
+            self.prefetch.push(held);
         }
         self.start_handlers();
         if answer.drain {
@@ -310,9 +347,19 @@ impl<H: Handler> Loop<H> {
         self.reports.push(held, outcome);
     }
 
+    /// Whether claiming again cannot help.
+    fn is_final(&mut self, error: &Error, now: Instant) -> bool {
+        if self.has_connected && error.is_foreign() {
+            return false;
+        }
+        if self.has_connected && error.status() == Some(401) && self.calls.rereads_token() {
+            return now >= *self.unauthenticated_since.get_or_insert(now) + TOKEN_WAIT;
+        }
+        matches!(error, Error::Problem(_) | Error::Settings(_)) && !error.is_transient()
+    }
+
     fn on_claim_failed(&mut self, reports: Sent, error: Error, now: Instant) {
-        let refused =
-            matches!(&error, Error::Problem(_) | Error::Settings(_)) && !error.is_transient();
+        let refused = self.is_final(&error, now);
         self.claim_at = now + self.claim_backoff.next(error.retry_after());
         if refused && reports.len() == 0 {
             tracing::error!(%error, "the server rejected the request for jobs; the worker is stopping");
@@ -342,7 +389,7 @@ impl<H: Handler> Loop<H> {
             Err(error) => {
                 tracing::warn!(%error, reports = reports.len(), "could not report job outcomes; retrying");
                 reporting(&self.table, reports.references(), false);
-                let dropped = if error.is_transient() || is_from_elsewhere(&error) {
+                let dropped = if self.may_accept_later(&error) {
                     self.report_at = now + self.report_backoff.next(error.retry_after());
                     self.reports.put_back(reports, now)
                 } else {
@@ -350,6 +397,17 @@ impl<H: Handler> Loop<H> {
                 };
                 self.give_up(&dropped);
             }
+        }
+    }
+
+    /// Whether a rejection says nothing about the reports themselves.
+    fn may_accept_later(&self, error: &Error) -> bool {
+        match error.status() {
+            Some(401) if self.calls.rereads_token() => true,
+            // A proxy's body limit lets smaller requests pass.
+            Some(413) => false,
+            Some(status) if !(400..500).contains(&status) => true,
+            _ => error.is_transient() || error.is_foreign(),
         }
     }
 
@@ -416,6 +474,7 @@ impl<H: Handler> Loop<H> {
             return;
         }
         let now = Instant::now();
+        self.table.health.set_draining();
         self.stop_at = self.settings.drain_timeout.map(|t| now + t);
         self.last_poll_until = Some(now + LAST_POLL);
         for held in self.prefetch.give_up() {
@@ -483,27 +542,6 @@ fn died(error: &JoinError) -> Error {
     Error::Settings(format!(
         "the worker stopped because its renewal or supervision task died: {error}"
     ))
-}
-
-/// A response of a proxy or a login page says nothing about the report.
-fn is_from_elsewhere(error: &Error) -> bool {
-    match error {
-        Error::Problem(problem) => problem.status >= 500 || problem.status < 400,
-        other => matches!(other, Error::Unreadable { .. }),
-    }
-}
-
-pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
-    let level = shutdown
-        .0
-        .wait_for(|level| *level > seen)
-        .await
-        .map(|level| *level);
-    match level {
-        Ok(level) => level,
-        // Nobody is left who could shut this worker down.
-        Err(_) => std::future::pending().await,
-    }
 }
 
 async fn of_claim(claim: &mut Option<ClaimUnderWay>) -> (Instant, Sent, Result<Claimed, Error>) {

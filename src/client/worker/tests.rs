@@ -14,10 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::*;
 use punctual_wire::{Problem, ReportAction};
 
+mod bulk;
 mod fake;
+mod interruptions;
 mod isolation;
 mod limits;
 mod prefetch;
+mod progress;
 mod safety;
 mod tasks;
 

@@ -141,6 +141,7 @@ fn start(command: &Command, group: &Group) -> Result<Child, String> {
         .env_remove("PUNCTUAL_TOKEN")
         .env_remove("PUNCTUAL_TOKEN_FILE")
         .env_remove("PUNCTUAL_JWT_FILE")
+        .env_remove("PUNCTUAL_HEALTH_LISTEN")
         .envs(&command.env)
         .envs(group.mark())
         .stdin(Stdio::piped())

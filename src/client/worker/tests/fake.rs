@@ -52,7 +52,9 @@ pub(super) struct State {
     pub(super) lease_ms: u64,
     pub(super) attempt_timeout: Option<Duration>,
     pub(super) refuse_claims: Option<Problem>,
+    pub(super) refuse_reports: Option<Problem>,
     pub(super) refuse_report_of: Option<String>,
+    pub(super) rereads_token: bool,
     next: u64,
     open: u32,
     /// When attempts reach their time limit.
@@ -88,7 +90,9 @@ impl Fake {
             lease_ms: 30_000,
             attempt_timeout: None,
             refuse_claims: None,
+            refuse_reports: None,
             refuse_report_of: None,
+            rereads_token: false,
             next: 1,
             open: 0,
             limits: BTreeMap::new(),
@@ -199,6 +203,9 @@ impl Fake {
     fn take_reports(&self, items: &[ReportItem]) -> Result<Vec<ReportResult>, Error> {
         let now = self.began.elapsed();
         let mut s = self.state.lock();
+        if let Some(problem) = s.refuse_reports.as_ref().filter(|_| !items.is_empty()) {
+            return Err(Error::Problem(Box::new(problem.clone())));
+        }
         if items.iter().any(|i| i.result.text() == BAD) {
             return Err(refusal(422));
         }
@@ -387,6 +394,10 @@ fn refusal(status: u16) -> Error {
 }
 
 impl LeaseCalls for Fake {
+    fn rereads_token(&self) -> bool {
+        self.state.lock().rereads_token
+    }
+
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
         Box::pin(self.claimed(claim))
     }

@@ -64,3 +64,51 @@ async fn jobs_behind_a_slow_one_are_released_unspent() {
         assert!(summary.succeeded <= 51);
     }
 }
+
+/// The server takes back an unconfirmed lease without spending its attempt.
+#[tokio::test(start_paused = true)]
+async fn prefetched_jobs_are_confirmed_before_they_start_and_waiting_last_attempts_never() {
+    // Claims differ in size, so the last attempts begin at every position in turn.
+    let mut released = 0;
+    for token in 140..145 {
+        released += released_when_last_attempts_follow(token).await;
+    }
+    assert!(released > 0);
+}
+
+async fn released_when_last_attempts_follow(token: u64) -> usize {
+    let fake = distant(60);
+    let server = fake.clone();
+    until_idle(&fake, settings(), move |work: Work| {
+        let lease = work.lease();
+        if lease.fencing_token == token {
+            server.set(|s| s.max_attempts = 1);
+        }
+        let is_right = is_renewed(&server, &lease.execution_id) == work.held.needs_confirmation;
+        async move { Outcome::success_with(&is_right) }
+    })
+    .await;
+    let claims = fake.claims();
+    assert_eq!(claims[0].start_confirmation_ms, None);
+    assert!(
+        claims
+            .iter()
+            .all(|it| it.max == Some(1) || it.start_confirmation_ms.is_some())
+    );
+    let (released, run): (Vec<_>, Vec<_>) = fake
+        .reports()
+        .into_iter()
+        .partition(|it| it.action == Some(ReportAction::Release));
+    assert!(run.iter().all(|it| it.result.text() == "true"));
+    assert!(
+        !released
+            .iter()
+            .any(|it| is_renewed(&fake, &it.execution_id))
+    );
+    released.len()
+}
+
+fn is_renewed(fake: &Fake, execution: &str) -> bool {
+    let mut items = fake.renewals().into_iter().flat_map(|it| it.leases);
+    items.any(|item| item.execution_id == execution)
+}

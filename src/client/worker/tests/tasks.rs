@@ -49,3 +49,19 @@ async fn the_queues_of_tasks_take_turns() {
     let preferred: Vec<_> = claims.map(|it| it.queues.unwrap().remove(0)).collect();
     assert_eq!(preferred, ["a", "b", "a"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn invalid_arguments_can_be_retried_and_a_result_that_would_change_is_left_out() {
+    let patient = Task::<String>::new("").retry_invalid_arguments();
+    let tasks = Tasks::new().register(&patient, |_, _| async { Ok(()) });
+    assert_eq!(report_of(tasks).await.retryable, Some(true));
+
+    let tasks = Tasks::new().register(&Task::<(), _>::new(""), |(), _| async {
+        Ok([f64::INFINITY])
+    });
+    let result = report_of(tasks).await.result;
+    assert!(
+        result.text().contains("`[0]` is NaN or infinite"),
+        "{result:?}"
+    );
+}

@@ -1,0 +1,130 @@
+//! Bulk tasks: collects running jobs into groups, and calls one function for each group.
+//!
+//! Callers: `task::registry`. To the worker, each job is an ordinary handler that waits for its own result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::TaskError;
+use crate::worker::Work;
+
+/// How the jobs of a bulk task are grouped; see [`Tasks::register_bulk`](super::Tasks::register_bulk).
+#[derive(Clone, Copy, Debug)]
+pub struct Bulk {
+    max_size: usize,
+    max_wait: Duration,
+}
+
+impl Bulk {
+    /// Groups of at most this many jobs, which wait at most a second.
+    #[must_use]
+    pub const fn max_size(jobs: usize) -> Self {
+        Self {
+            max_size: jobs,
+            max_wait: Duration::from_secs(1),
+        }
+    }
+
+    /// Sets how long a job waits for its group to fill. The group starts sooner if the worker drains, or if a job is on its
+    /// last attempt or has waited for a tenth of its timeout.
+    #[must_use]
+    pub const fn max_wait(mut self, wait: Duration) -> Self {
+        self.max_wait = wait;
+        self
+    }
+}
+
+type Function<A, R> =
+    Box<dyn Fn(Vec<(A, Work)>) -> BoxFuture<'static, Vec<Result<R, TaskError>>> + Send + Sync>;
+type Member<A, R> = ((A, Work), oneshot::Sender<Result<R, TaskError>>);
+
+/// The group that is filling.
+struct Open<A, R> {
+    number: u64,
+    members: Vec<Member<A, R>>,
+}
+
+pub(super) struct Groups<A, R> {
+    bulk: Bulk,
+    function: Function<A, R>,
+    open: Mutex<Open<A, R>>,
+}
+
+impl<A: Send + 'static, R: Send + 'static> Groups<A, R> {
+    pub(super) fn new(bulk: Bulk, function: Function<A, R>) -> Self {
+        Self {
+            bulk,
+            function,
+            open: Mutex::new(Open {
+                number: 0,
+                members: Vec::new(),
+            }),
+        }
+    }
+
+    /// Adds a job to the open group, and waits for the job's result.
+    pub(super) async fn join(self: Arc<Self>, arguments: A, work: Work) -> Result<R, TaskError> {
+        let (sender, mut receiver) = oneshot::channel();
+        let group = {
+            let mut open = self.open.lock();
+            let group = open.number;
+            open.members.push(((arguments, work.clone()), sender));
+            if open.members.len() >= self.bulk.max_size {
+                self.start(&mut open, group);
+            }
+            group
+        };
+        let result = tokio::select! {
+            biased;
+            result = &mut receiver => result,
+            () = work.may_wait_no_longer(self.bulk.max_wait) => {
+                self.start(&mut self.open.lock(), group);
+                receiver.await
+            }
+        };
+        result.unwrap_or_else(|_| Err(TaskError::retryable("Panic", "the bulk function panicked")))
+    }
+
+    /// Runs the group, unless it has started already.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a worker runs on its program's tokio, outside the simulation"
+    )]
+    fn start(self: &Arc<Self>, open: &mut Open<A, R>, group: u64) {
+        if open.number == group {
+            open.number += 1;
+            // In a task of its own, it outlives any single job, and its output goes to no single job's log.
+            tokio::spawn(Arc::clone(self).run(std::mem::take(&mut open.members)));
+        }
+    }
+
+    async fn run(self: Arc<Self>, members: Vec<Member<A, R>>) {
+        let living = members
+            .into_iter()
+            .filter(|(_, sender)| !sender.is_closed());
+        let (jobs, mut senders): (Vec<_>, Vec<_>) = living.unzip();
+        let mut results = tokio::select! {
+            biased;
+            _ = join_all(senders.iter_mut().map(oneshot::Sender::closed)) => return,
+            results = async { (self.function)(jobs).await } => results,
+        };
+        if results.len() != senders.len() {
+            let message = format!(
+                "the bulk function returned {} results for {} jobs; it must return one for each job",
+                results.len(),
+                senders.len()
+            );
+            results = senders
+                .iter()
+                .map(|_| Err(TaskError::retryable("BulkResults", &message)))
+                .collect();
+        }
+        for (sender, result) in senders.into_iter().zip(results) {
+            let _lease_ended = sender.send(result);
+        }
+    }
+}

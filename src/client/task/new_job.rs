@@ -1,0 +1,222 @@
+//! A job's own options, and its submission.
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+
+use super::JobHandle;
+use crate::{Client, Error};
+use punctual_wire::{Json, KeyLimits, OnConflict, Problem, RunIf, Span, SubmitExecution, Unique};
+
+const CACHED_KEYS_MAX: usize = 10_000;
+
+/// The limits that a client has stored for concurrency keys.
+#[derive(Default)]
+pub(crate) struct KeyLimitCache(Mutex<BTreeMap<String, u32>>);
+
+/// A job that has not been submitted yet.
+#[must_use = "nothing is submitted until `enqueue` is awaited"]
+pub struct NewJob<R> {
+    body: SubmitExecution,
+    payload: Result<Json, Error>,
+    key_limit: Option<u32>,
+    /// Whether [`NewJob::unique_key`] was called. A key that is set through `configure` has the server's default.
+    returns_existing: bool,
+    on_conflict: Option<OnConflict>,
+    result: PhantomData<fn() -> R>,
+}
+
+impl<R> NewJob<R> {
+    pub(super) const fn new(
+        body: SubmitExecution,
+        payload: Result<Json, Error>,
+        key_limit: Option<u32>,
+    ) -> Self {
+        Self {
+            body,
+            payload,
+            key_limit,
+            returns_existing: false,
+            on_conflict: None,
+            result: PhantomData,
+        }
+    }
+
+    /// Runs the job after this time.
+    pub fn delay(self, delay: Duration) -> Self {
+        self.configure(|body| body.delay = Some(Span(delay.into())))
+    }
+
+    /// Runs the job at this time.
+    pub fn run_at(self, time: impl Into<SystemTime>) -> Self {
+        let since = time.into().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let epoch = punctual_wire::Instant::default();
+        let at = epoch.0.plus(since.into());
+        self.configure(|body| body.due_at = Some(punctual_wire::Instant(at)))
+    }
+
+    /// Lets the job expire if it has not started this long after it was due.
+    pub fn expires_after(self, time: Duration) -> Self {
+        self.configure(|body| body.timeouts.get_or_insert_default().start = Some(Span(time.into())))
+    }
+
+    /// Runs the job after the executions with these ids have succeeded, or have ended as [`NewJob::run_if`] says.
+    pub fn after(self, ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.configure(|body| body.after = Some(ids.into_iter().map(Into::into).collect()))
+    }
+
+    /// Sets how the executions in [`NewJob::after`] must end.
+    pub fn run_if(self, condition: RunIf) -> Self {
+        self.configure(|body| body.run_if = Some(condition))
+    }
+
+    /// Sets the concurrency key; see [`Task::key_limit`](super::Task::key_limit).
+    pub fn concurrency_key(self, key: impl Into<String>) -> Self {
+        self.configure(|body| body.concurrency_key = Some(key.into()))
+    }
+
+    /// Sets how many slots of its concurrency key the job uses. The default is 1.
+    pub fn key_slots(self, slots: u32) -> Self {
+        self.configure(|body| body.key_slots = Some(slots))
+    }
+
+    /// While an open job of the same task has this key, enqueueing returns that job and creates no other. Keys are shared by
+    /// the whole tenant, and it is an error if a job of another task has the key.
+    pub fn unique_key(mut self, key: impl Into<String>) -> Self {
+        self.body.unique = Some(Unique {
+            key: key.into(),
+            on_conflict: None,
+        });
+        self.returns_existing = true;
+        self
+    }
+
+    /// Sets what happens if the unique key is taken, by a job of any task.
+    pub const fn on_conflict(mut self, choice: OnConflict) -> Self {
+        self.on_conflict = Some(choice);
+        self
+    }
+
+    /// Sets any other field of the submission, such as `labels` or `priority`.
+    pub fn configure(mut self, change: impl FnOnce(&mut SubmitExecution)) -> Self {
+        change(&mut self.body);
+        self
+    }
+
+    /// The job as a submission, for example for [`Client::add_to_batch`].
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when the arguments would not arrive intact, or the task has a key limit: use [`NewJob::prepare`].
+    pub fn into_submission(mut self) -> Result<SubmitExecution, Error> {
+        if self.key_limit.is_some() {
+            return Err(Error::Settings(
+                "into_submission cannot store the task's key_limit; use prepare(&client) instead"
+                    .into(),
+            ));
+        }
+        self.body.payload = self.payload?;
+        let default = self.returns_existing.then_some(OnConflict::ReturnExisting);
+        match &mut self.body.unique {
+            Some(unique) => {
+                unique.on_conflict = self.on_conflict.or(unique.on_conflict).or(default)
+            }
+            None if self.on_conflict.is_some() => {
+                return Err(Error::Settings(
+                    "on_conflict needs a unique key; set unique_key".into(),
+                ));
+            }
+            None => {}
+        }
+        Ok(self.body)
+    }
+
+    /// Like [`NewJob::into_submission`], and stores the task's key limit on the server.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when the arguments would not arrive intact; otherwise as [`Client::put_key`].
+    pub async fn prepare(mut self, client: &Client) -> Result<SubmitExecution, Error> {
+        let limit = self.key_limit.take();
+        let body = self.into_submission()?;
+        match (limit, &body.concurrency_key) {
+            (Some(slots), Some(key)) => limit_key(client, key, slots).await?,
+            (Some(_), None) => {
+                return Err(Error::Settings(
+                    "key_limit needs a concurrency key; set concurrency_key".into(),
+                ));
+            }
+            (None, _) => {}
+        }
+        Ok(body)
+    }
+
+    /// Submits the job. Concurrent submissions share batch requests.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when the arguments would not arrive intact; [`Error::Problem`] with the code `unique_key_held` when a
+    /// job of another task has the unique key; otherwise as [`Client::submit_execution`].
+    pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
+        let chosen = self
+            .on_conflict
+            .or_else(|| self.body.unique.as_ref()?.on_conflict);
+        let checks_holder = self.returns_existing && chosen.is_none();
+        let body = self.prepare(client).await?;
+        let id = match body.unique.as_ref().filter(|_| checks_holder) {
+            Some(unique) => submit_unique(client, &body, &unique.key).await?,
+            None => client.submit_for_id(&body).await?,
+        };
+        Ok(JobHandle {
+            client: client.clone(),
+            id,
+            result: PhantomData,
+        })
+    }
+}
+
+async fn submit_unique(
+    client: &Client,
+    body: &SubmitExecution,
+    key: &str,
+) -> Result<String, Error> {
+    let answer = client.submit_execution(body, false).await?.value;
+    let (id, holder) = (&answer.execution_id, &answer.kind);
+    match body
+        .kind
+        .as_ref()
+        .filter(|task| *task != holder && !holder.is_empty())
+    {
+        None => Ok(id.clone()),
+        Some(task) => Err(Error::Problem(Box::new(Problem {
+            status: 409,
+            code: "unique_key_held".into(),
+            title: "An open execution holds the unique key.".into(),
+            detail: format!(
+                "{task} was not enqueued, because job {id} of the task {holder} holds the unique key {key:?}; put the task's name in the key, or set on_conflict"
+            ),
+            ..Problem::default()
+        }))),
+    }
+}
+
+async fn limit_key(client: &Client, key: &str, slots: u32) -> Result<(), Error> {
+    if client.key_limits.0.lock().get(key) == Some(&slots) {
+        return Ok(());
+    }
+    let stored = client.get_key(key).await?.value;
+    if stored.max_leased != Some(slots) {
+        // The request replaces all limits, and an operator may have set a rate.
+        let limits = KeyLimits {
+            max_leased: Some(slots),
+            rate: stored.rate,
+            ..KeyLimits::default()
+        };
+        client.put_key(key, &limits).await?;
+    }
+    let mut cache = client.key_limits.0.lock();
+    if cache.len() >= CACHED_KEYS_MAX {
+        cache.pop_first();
+    }
+    cache.insert(key.to_owned(), slots);
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Arguments and results as JSON. A value arrives intact, or an error names the field that would change.
+//!
+//! Callers: `task`.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use crate::worker::{RESULT_MAX, left_out};
+use punctual_wire::Json;
+
+mod nulls;
+
+/// Checks that a value can be read back from its JSON.
+pub(super) type ReadBack<T> = fn(&T, &Json) -> Result<(), String>;
+
+pub(super) fn encode<T: Serialize>(
+    value: &T,
+    read_back: Option<ReadBack<T>>,
+) -> Result<Json, String> {
+    let json =
+        Json::from_value(value).map_err(|why| format!("JSON cannot hold the value: {why}"))?;
+    let flaw = || {
+        json.text()
+            .contains("null")
+            .then(|| nulls::find(value))
+            .flatten()
+    };
+    match read_back {
+        // A type may have its own way to read `null` as `Some(None)`, so the comparison decides.
+        Some(read_back) => read_back(value, &json).map_err(|why| flaw().unwrap_or(why))?,
+        None => flaw().map_or(Ok(()), Err)?,
+    }
+    Ok(json)
+}
+
+/// The job has succeeded, and failing it would repeat its work. So a note replaces a result that would change.
+pub(super) fn encode_result<T: Serialize>(result: &T, read_back: Option<ReadBack<T>>) -> Json {
+    encode(result, read_back).unwrap_or_else(|why| {
+        tracing::warn!(why, "a job's result was not stored");
+        left_out(&why)
+    })
+}
+
+/// Never returns the note of a result that was left out, although a lenient type could parse it.
+pub(super) fn decode_result<T: DeserializeOwned>(json: &Json) -> Result<T, serde_json::Error> {
+    #[derive(Deserialize)]
+    struct Note {
+        result_left_out: bool,
+        reason: Option<String>,
+    }
+    match json.parse::<Note>() {
+        Ok(note) if note.result_left_out && json.text().starts_with('{') => {
+            let why = note
+                .reason
+                .unwrap_or_else(|| format!("it is larger than {RESULT_MAX} bytes"));
+            Err(serde_json::Error::custom(format!(
+                "the worker did not store it: {why}"
+            )))
+        }
+        _ => json.parse(),
+    }
+}
+
+pub(super) fn read_back<T: DeserializeOwned + PartialEq + Debug>(
+    sent: &T,
+    json: &Json,
+) -> Result<(), String> {
+    const FIX: &str = "give the type matching Serialize and Deserialize implementations: use a tagged enum instead of an untagged one, and skip no field";
+    let read: T = json.parse().map_err(|why: serde_json::Error| {
+        format!("the value cannot be read back from its JSON ({why}); {FIX}")
+    })?;
+    if read == *sent {
+        return Ok(());
+    }
+    let (sent, read) = (lines(sent), lines(&read));
+    let changed = sent
+        .iter()
+        .chain(&read)
+        .map(|(line, _)| line)
+        .filter(|line| sent.get(*line) != read.get(*line));
+    let path = changed
+        .map(|(path, _)| path.as_str())
+        .min_by_key(|path| path.len());
+    Err(format!(
+        "{} would arrive changed; {FIX}",
+        place(path.unwrap_or_default())
+    ))
+}
+
+/// Counts the lines of a value's debug output by the field that they are in. Order is ignored, because that of a `HashMap`
+/// differs between equal values.
+fn lines(value: &impl Debug) -> BTreeMap<(String, String), usize> {
+    let text = format!("{value:#?}");
+    let mut counts = BTreeMap::new();
+    let mut fields: Vec<(usize, &str)> = Vec::new();
+    for line in text.lines() {
+        let content = line.trim_start();
+        if content.starts_with([')', ']', '}']) {
+            continue;
+        }
+        let indent = line.len() - content.len();
+        fields.retain(|(depth, _)| *depth < indent);
+        let is_name = |name: &&str| {
+            name.starts_with(char::is_lowercase)
+                && name.chars().all(|c| c.is_alphanumeric() || c == '_')
+        };
+        let name = content
+            .split_once(": ")
+            .map(|(name, _)| name)
+            .filter(is_name);
+        fields.extend(name.map(|name| (indent, name)));
+        let path: Vec<_> = fields.iter().map(|(_, name)| *name).collect();
+        *counts
+            .entry((path.join("."), content.to_owned()))
+            .or_default() += 1;
+    }
+    counts
+}
+
+fn place(path: &str) -> String {
+    match path {
+        "" => "the value".to_owned(),
+        path => format!("the field `{path}`"),
+    }
+}
+
+/// SHA-256 of the JSON with sorted keys, in hexadecimal.
+pub(super) fn digest(json: &Json) -> String {
+    let hash = Sha256::digest(sorted(json.text()));
+    hash.iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+/// Numbers keep their text, because a `serde_json::Value` would round different 128-bit integers to the same float.
+fn sorted(json: &str) -> String {
+    if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
+        let members = members.into_iter().map(|(name, value)| {
+            format!("{}:{}", serde_json::Value::from(name), sorted(value.get()))
+        });
+        return format!("{{{}}}", members.collect::<Vec<_>>().join(","));
+    }
+    match serde_json::from_str::<Vec<&RawValue>>(json) {
+        Ok(items) => format!(
+            "[{}]",
+            items
+                .iter()
+                .map(|item| sorted(item.get()))
+                .collect::<Vec<_>>()
+                .join(",")
+        ),
+        Err(_) => json.to_owned(),
+    }
+}

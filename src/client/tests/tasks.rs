@@ -1,0 +1,134 @@
+//! The options of typed tasks, and what their handles return.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::task::{ResultError, Task};
+use punctual_wire::{OnConflict, RunIf};
+
+const INVOICE: Task<u32, Option<Value>> = Task::new("invoice");
+const SECOND: Duration = Duration::from_secs(1);
+
+fn body(script: &Script, index: usize) -> Value {
+    serde_json::from_slice(script.seen.lock()[index].1.body.as_ref().unwrap()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_unique_key_of_another_task_is_an_error_unless_the_caller_chose() {
+    let held = |kind| {
+        answer(
+            200,
+            &json!({"execution_id": "holder", "kind": kind}).to_string(),
+        )
+    };
+    let (client, script) = client("a:1", ["invoice", "welcome", "welcome"].map(held));
+    let job = || INVOICE.with(&1).unique_key("user-42");
+    assert_eq!(job().enqueue(&client).await.unwrap().id(), "holder");
+    assert_eq!(body(&script, 0)["unique"]["on_conflict"], "return_existing");
+    let error = job().enqueue(&client).await.err().unwrap().to_string();
+    assert!(
+        ["invoice", "welcome", "user-42", "on_conflict"]
+            .iter()
+            .all(|word| error.contains(word)),
+        "{error}"
+    );
+    let chosen = job().on_conflict(OnConflict::ReturnExisting);
+    assert_eq!(chosen.enqueue(&client).await.unwrap().id(), "holder");
+    assert!(
+        INVOICE
+            .with(&1)
+            .on_conflict(OnConflict::Reject)
+            .into_submission()
+            .is_err()
+    );
+}
+
+#[test]
+fn the_key_of_unique_arguments_ignores_the_order_of_fields_and_no_digit() {
+    let key = |text: &str| {
+        let job = Task::<wire::Json>::new("t")
+            .unique_by_args()
+            .with(&wire::Json::from_text(text.into()).unwrap());
+        job.into_submission().unwrap().unique.unwrap().key
+    };
+    assert_eq!(
+        key(r#"{"b": [{"y": 1, "x": 2}], "a": null}"#),
+        key(r#"{"a":null,"b":[{"x":2,"y":1}]}"#)
+    );
+    assert_ne!(
+        key("[100000000000000000000001]"),
+        key("[100000000000000000000002]")
+    );
+    assert_eq!(
+        key("{}"),
+        "t:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_limit_is_stored_once_and_keeps_the_rate() {
+    const LIMITED: Task<u32> = Task::new("t").key_limit(2).expires_after(SECOND);
+    let key = || answer(200, r#"{"key":"k","rate":{"count":5,"per":"1s"}}"#);
+    let (client, script) = client("a:1", [key(), key(), made(), made()]);
+    for _ in 0..2 {
+        let job = LIMITED
+            .with(&1)
+            .concurrency_key("k")
+            .after(["parent"])
+            .run_if(RunIf::Failed);
+        job.enqueue(&client).await.unwrap();
+    }
+    let (limits, job) = (body(&script, 1), body(&script, 3));
+    assert_eq!(
+        json!([limits["max_leased"], limits["rate"]["per"]]),
+        json!([2, "1s"])
+    );
+    assert_eq!(
+        json!([
+            job["timeouts"]["start"],
+            job["after"],
+            job["run_if"],
+            job["concurrency_key"]
+        ]),
+        json!(["1s", ["parent"], "failed", "k"])
+    );
+    assert!(LIMITED.enqueue(&client, &1).await.is_err(), "it has no key");
+    assert!(
+        LIMITED
+            .with(&1)
+            .concurrency_key("k")
+            .into_submission()
+            .is_err()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_result_keeps_its_timeout_while_the_server_is_down() {
+    let (client, _) = client("a:1", [made()]);
+    let job = INVOICE.enqueue(&client, &1).await.unwrap();
+    let began = Instant::now();
+    assert!(matches!(
+        job.result(SECOND).await,
+        Err(ResultError::Client(Error::Unavailable { .. }))
+    ));
+    assert!(began.elapsed() <= 3 * SECOND, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_hidden_or_was_left_out_is_an_error() {
+    let ends = [
+        r#"{"state":"succeeded","payload":null,"result":null}"#,
+        r#"{"state":"succeeded","result":null}"#,
+        r#"{"state":"succeeded","payload":1,"result":{"result_left_out":true,"reason":"why"}}"#,
+    ];
+    let (client, _) = client(
+        "a:1",
+        [made()].into_iter().chain(ends.map(|end| answer(200, end))),
+    );
+    let job = INVOICE.enqueue(&client, &1).await.unwrap();
+    assert_eq!(job.result(SECOND).await.unwrap(), None);
+    for cause in ["--payloads", "did not store it: why"] {
+        let error = job.result(SECOND).await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -1,0 +1,99 @@
+//! A worker's state as its health check shows it, and the HTTP server for that check.
+//!
+//! Callers: `worker::run` serves it for as long as its loop runs; claims and renewals update it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::Error;
+
+const CONNECTIONS_MAX: usize = 64;
+const CONNECTION_TIME: Duration = Duration::from_secs(5);
+/// Accepting fails, for example, while the process has no free file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Health {
+    /// Whether the latest claim or renewal succeeded.
+    is_connected: AtomicBool,
+    is_draining: watch::Sender<bool>,
+}
+
+impl Health {
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_connected(&self, is: bool) {
+        self.is_connected.store(is, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_draining(&self) {
+        self.is_draining.send_replace(true);
+    }
+
+    pub(super) async fn draining(&self) {
+        let mut watch = self.is_draining.subscribe();
+        let _sender_lives = watch.wait_for(|is| *is).await.is_ok();
+    }
+
+    fn respond(&self, path: &str) -> Response<String> {
+        let (status, text) = match path {
+            "/readyz" if *self.is_draining.borrow() => {
+                (StatusCode::SERVICE_UNAVAILABLE, "the worker is draining")
+            }
+            "/readyz" if !self.is_connected() => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the worker is not connected to Punctual",
+            ),
+            "/readyz" | "/healthz" => (StatusCode::OK, "ok"),
+            _ => (StatusCode::NOT_FOUND, "use /healthz or /readyz"),
+        };
+        let mut response = Response::new(format!("{text}\n"));
+        *response.status_mut() = status;
+        response
+    }
+}
+
+/// `address` is `HOST:PORT`; `:PORT` means every interface.
+pub(super) async fn listen(address: &str) -> Result<TcpListener, Error> {
+    let host = if address.starts_with(':') {
+        "0.0.0.0"
+    } else {
+        ""
+    };
+    TcpListener::bind(format!("{host}{address}")).await.map_err(|why| {
+        Error::Settings(format!("the health check cannot listen on {address}: {why}; give a free HOST:PORT, such as 0.0.0.0:8081"))
+    })
+}
+
+pub(super) async fn serve(listener: TcpListener, health: Arc<Health>) {
+    let accepted = stream::repeat(()).then(|()| listener.accept());
+    let served = accepted.for_each_concurrent(CONNECTIONS_MAX, |accepted| async {
+        match accepted {
+            Ok((connection, _)) => respond(connection, &health).await,
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    });
+    served.await;
+}
+
+async fn respond(connection: TcpStream, health: &Health) {
+    let service = service_fn(|request: Request<_>| {
+        std::future::ready(Ok::<_, Infallible>(health.respond(request.uri().path())))
+    });
+    let served = http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(connection), service);
+    let _the_caller_sees_any_failure = tokio::time::timeout(CONNECTION_TIME, served).await;
+}

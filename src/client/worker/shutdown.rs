@@ -1,0 +1,105 @@
+//! The switch that ends a worker, and its connection to SIGTERM and SIGINT.
+
+use std::sync::Arc;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::Error;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    Work,
+    Drain,
+    Stop,
+}
+
+/// Ends a worker; clones end the same one.
+#[derive(Clone, Debug)]
+pub struct Shutdown(Arc<watch::Sender<Level>>);
+
+/// The worker's end of a [`Shutdown`].
+#[derive(Clone, Debug)]
+pub struct Drain(watch::Receiver<Level>);
+
+/// A switch and the worker's end of it.
+#[must_use]
+pub fn shutdown() -> (Shutdown, Drain) {
+    let (tx, rx) = watch::channel(Level::Work);
+    (Shutdown(Arc::new(tx)), Drain(rx))
+}
+
+/// A [`Drain`] for a process whose job is to run a worker. On the first SIGTERM or SIGINT the worker finishes its jobs, and
+/// [`Worker::run`](super::Worker::run) returns. A second signal stops the jobs and gives them back.
+///
+/// These signals no longer end the process by themselves. A program that handles them uses [`shutdown`] instead. Needs a tokio
+/// runtime.
+///
+/// # Errors
+/// [`Error::Settings`] when the signal handlers cannot be installed.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a worker runs on its program's tokio, outside the simulation"
+)]
+pub fn drain_on_signals() -> Result<Drain, Error> {
+    let failed = |why| Error::Settings(format!("cannot install the signal handlers: {why}"));
+    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let (shutdown, drain) = shutdown();
+    tokio::spawn(async move {
+        for level in [Level::Drain, Level::Stop] {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            shutdown.raise(level);
+        }
+    });
+    Ok(drain)
+}
+
+impl Drain {
+    /// Whether the worker's [`Shutdown`] has asked it to end.
+    #[must_use]
+    pub fn is_requested(&self) -> bool {
+        *self.0.borrow() > Level::Work
+    }
+
+    /// Resolves when the worker's [`Shutdown`] asks it to end.
+    pub async fn requested(&self) {
+        next_level(&mut self.clone(), Level::Work).await;
+    }
+}
+
+impl Shutdown {
+    /// Claim no more, finish what is held, sign off.
+    pub fn drain(&self) {
+        self.raise(Level::Drain);
+    }
+
+    /// Stop the handlers too and give their leases back.
+    pub fn stop(&self) {
+        self.raise(Level::Stop);
+    }
+
+    fn raise(&self, to: Level) {
+        self.0.send_if_modified(|level| {
+            let rises = to > *level;
+            *level = to.max(*level);
+            rises
+        });
+    }
+}
+
+pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
+    let level = shutdown
+        .0
+        .wait_for(|level| *level > seen)
+        .await
+        .map(|level| *level);
+    match level {
+        Ok(level) => level,
+        // Nobody is left who could shut this worker down.
+        Err(_) => std::future::pending().await,
+    }
+}
