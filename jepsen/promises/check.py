@@ -79,6 +79,12 @@ def read_steps(path: Path) -> list[Step]:
     return steps
 
 
+def interrupt(*_: object) -> None:
+    # `timeout` sends its signal twice, and the second must not stop the clean-up.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/check-promises", description="Without options, it runs fixed seeds.")
     mode = parser.add_mutually_exclusive_group()
@@ -89,7 +95,7 @@ def main() -> int:
         "--ignore", action="append", default=[], metavar="TEXT", help="skip findings whose promise has this text"
     )
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, interrupt)
     started = time.monotonic()
     with closing(Node(os.environ["PUNCTUAL_BIN"])) as node:
         checker = Checker(node, options.ignore)
