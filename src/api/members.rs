@@ -10,12 +10,11 @@ use std::time::Duration;
 use crate::Api;
 use crate::actions::Purpose;
 use crate::call::Call;
+use punctual_base::feature;
 use punctual_model::command::admin::RecordMembers;
 use punctual_model::command::{Command, Envelope};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The feature level that [`RecordMembers`] needs.
-const LEVEL: u16 = 3;
 
 /// A request that changes members. While one exists, the background task leaves the records to it.
 pub struct Change<'a> {
@@ -67,7 +66,7 @@ async fn record_members(api: &Api, call: Option<&Call>, without: Option<u64>) {
     members.retain(|node, _| Some(*node) != without);
     let is_new = {
         let state = api.replica.resident();
-        state.cluster.level() >= LEVEL && state.cluster.recorded_members != members
+        state.cluster.has(feature::AUDITED_MEMBERS) && state.cluster.recorded_members != members
     };
     if current.joint || !is_new {
         return;

@@ -18,6 +18,7 @@ use punctual_api::access::Credential;
 use punctual_api::call::Request;
 use punctual_api::dispatch::Origin;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::rt::blocking;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
@@ -32,8 +33,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Millis = Millis::minutes(5);
 /// The pause after a result could not be stored. Without it, the same backup would be taken again at once.
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
-/// The feature level that [`RecordBackup`] needs.
-const LEVEL: u16 = 3;
 /// How much of an error is stored.
 const ERROR_CHARACTERS: usize = 500;
 
@@ -82,7 +81,8 @@ impl Runner {
             let started_at = self.api.leader.now();
             let is_wanted = self.api.leader.in_office() && {
                 let state = self.api.replica.resident();
-                state.cluster.level() >= LEVEL && is_due(&rule, &state.cluster, started_at)
+                state.cluster.has(feature::SCHEDULED_BACKUPS)
+                    && is_due(&rule, &state.cluster, started_at)
             };
             if !is_wanted {
                 continue;

@@ -13,6 +13,7 @@
 
 pub mod canary;
 pub mod fault;
+pub mod feature;
 pub mod framing;
 pub mod http_job;
 pub mod ids;

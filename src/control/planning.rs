@@ -13,6 +13,7 @@ use punctual_api::Api;
 use punctual_api::access::{Rights, person};
 use punctual_api::actions::{Purpose, ROUNDS, unexpected};
 use punctual_api::call::Call;
+use punctual_base::feature;
 use punctual_base::time::Millis;
 use punctual_manifest::{Checker, about, check_name, inherited, note_below, wrong};
 use punctual_model::command::Envelope;
@@ -123,7 +124,7 @@ impl Asked {
         chains::order(&self.request, &mut planned.changes);
         let mut review = review::Review::default();
         for change in &mut planned.changes {
-            change.is_repair &= checker.level >= 3;
+            change.is_repair &= feature::GOVERNED_REPAIRS.is_in(checker.level);
             review
                 .check(reader, change)
                 .and_then(|()| chains::check(reader, &self.request, change))

@@ -9,6 +9,7 @@ use punctual_api::actions::Purpose;
 use punctual_api::call::Call;
 use punctual_api::leases::required_worker;
 use punctual_api::{Api, reads};
+use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::{self, CatchUp};
@@ -255,7 +256,7 @@ fn judge_runs(
     let Some(row) = &reader.registry().reconciliation(name)? else {
         return Ok(None);
     };
-    let job_runs = job_runs.filter(|_| reader.cluster.level() >= 3);
+    let job_runs = job_runs.filter(|_| reader.cluster.has(feature::PROVIDER_HEALTH));
     let (Some(job), Some(job_runs), Some((provider, _))) = (job, &job_runs, row.watched()) else {
         return runs::soak_wait(&reader, row, None, checker.now);
     };

@@ -10,6 +10,7 @@ use super::runs::{Histories, History};
 use punctual_api::Api;
 use punctual_api::actions::Purpose;
 use punctual_api::call::Call;
+use punctual_base::feature;
 use punctual_base::time::Timestamp;
 use punctual_manifest::{Checker, schedule_id};
 use punctual_model::command::provider::{RecordScan, ScanEnd};
@@ -193,7 +194,7 @@ fn compare(reader: &Reader<'_>, mut listing: Listing, scan: &mut RecordScan) -> 
         .tenant_numbers
         .get(system::TENANT)
         .and_then(|no| reader.lease(*no, &scan.by.lease.execution));
-    if reader.cluster.level() < 3 {
+    if !reader.cluster.has(feature::PROVIDER_HEALTH) {
         listing.histories.clear();
     }
     let settings = registry.provider(provider)?.unwrap_or_default().settings;

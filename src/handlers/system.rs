@@ -12,6 +12,7 @@ use punctual_api::forward::with_leader_id;
 use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::reply::Reply;
 use punctual_api::routes::{Route, handler};
+use punctual_base::feature;
 use punctual_model::policy::RetryPolicy;
 use punctual_validate::convert::policy;
 use punctual_validate::defaults;
@@ -169,7 +170,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
     let runs = http_worker_runs(api)?;
     // A leader of level 1 rejects the worker's claims; that must not stall a rolling upgrade.
-    let is_upgrading = api.replica.resident().cluster.level() < 2;
+    let is_upgrading = !api.replica.resident().cluster.has(feature::HTTP_WORKER);
     let detail = match runs {
         true => "the built-in HTTP worker is running",
         false => "the built-in HTTP worker is not running and will be restarted; see the log",

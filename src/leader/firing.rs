@@ -16,6 +16,7 @@ use crate::proposer::Parcel;
 use crate::replanning::replan;
 use crate::rules::Rules;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
@@ -349,7 +350,7 @@ impl PlotContext {
         let held = self.held.contains(&schedule.tenant);
         let now = self.corrections.shown(now);
         let mut fire = planner::plan_fire(schedule, status, &rule, now, held)?;
-        if self.level < 2 {
+        if !feature::PACED_CATCH_UP.is_in(self.level) {
             // Older members do not read it. What is left is judged anew: all of it still runs.
             fire.catching_up = None;
         }

@@ -15,6 +15,7 @@ use std::ops::ControlFlow;
 
 use crate::due_index::Scan;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
@@ -179,7 +180,8 @@ pub fn check_retention(
     if moves || command.idempotency_from.is_some() {
         swept.commands.push(AdminCommand::AdvanceRetention(command));
     }
-    let notice = expired_dead_letters(&swept.removed).filter(|_| cluster.level() >= 3);
+    let notice =
+        expired_dead_letters(&swept.removed).filter(|_| cluster.has(feature::DEAD_LETTER_LIMITS));
     swept.commands.extend(notice);
     Ok(swept)
 }

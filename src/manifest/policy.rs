@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{Checker, check_name, note_below};
+use punctual_base::feature;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
@@ -305,7 +306,9 @@ impl Checker {
                 intervals: BTreeMap::new(),
             },
         );
-        evaluation.allowed_by.retain(|_| self.level >= 3);
+        evaluation
+            .allowed_by
+            .retain(|_| feature::POLICY_EVIDENCE.is_in(self.level));
         evaluation
     }
 }

@@ -10,6 +10,7 @@ use crate::due::Level;
 use crate::policy::PauseInfo;
 use crate::retention::RetentionClass;
 use punctual_base::fault::Fault;
+use punctual_base::feature::{self, Feature};
 use punctual_base::ids::{Kind, Revision, ScheduleId, TenantNo};
 use punctual_base::record;
 use punctual_base::time::Timestamp;
@@ -88,7 +89,7 @@ impl ClusterState {
 
     /// Makes a schedule the latest of [`ClusterState::troubled`].
     pub fn note_trouble(&mut self, tenant: TenantNo, id: &ScheduleId) {
-        if self.level() < 2 {
+        if !self.has(feature::TROUBLED_SCHEDULES) {
             return;
         }
         self.troubled.retain(|(t, s)| (*t, s) != (tenant, id));
@@ -102,6 +103,12 @@ impl ClusterState {
     #[must_use]
     pub fn level(&self) -> u16 {
         self.raised_to.max(record::FIRST_LEVEL)
+    }
+
+    /// Whether the cluster's level includes a feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.level())
     }
 
     /// Whether this build may go on with what a cluster of feature level `level` writes.

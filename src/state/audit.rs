@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use crate::context::Context;
 use crate::history::{first_row, watermark};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::{limits, width};
@@ -115,7 +116,7 @@ impl Context<'_> {
 
 /// Ties the records of the entry to the chain.
 pub(crate) fn write_link(context: &mut Context<'_>) -> Result<(), Fault> {
-    if context.audited.is_empty() || context.state.cluster.level() < 2 {
+    if context.audited.is_empty() || !context.has(feature::AUDIT_CHAIN) {
         return Ok(());
     }
     let (records, said): (Vec<_>, Vec<_>) =

@@ -14,6 +14,7 @@ pub(crate) use decide::step;
 use crate::context::Context;
 use crate::schedules;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
@@ -44,7 +45,7 @@ fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e S
 pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Option<Box<Links>> {
     let mut links = original.links.clone();
     // A claim looks for the `after` of a replay's original only if the replay has links, so other replays cost no reads.
-    if original.cause == Cause::Dependency && context.state.cluster.level() >= 3 {
+    if original.cause == Cause::Dependency && context.has(feature::GROUPS) {
         links.get_or_insert_default();
     }
     if followed(context, original).is_some()

@@ -22,6 +22,7 @@ use crate::resident::Resident;
 use crate::{audit, feed};
 use memory::Dirty;
 use punctual_base::fault::Fault;
+use punctual_base::feature::Feature;
 use punctual_base::ids::{ExecutionId, OperationId, Revision, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::cluster::AppliedRow;
@@ -114,6 +115,12 @@ impl<'a> Context<'a> {
     #[must_use]
     pub const fn revision(&self) -> Revision {
         Revision::new(self.token, self.place)
+    }
+
+    /// Whether the cluster's feature level includes a feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.state.cluster.has(feature)
     }
 
     /// A number that no other object of this entry has.

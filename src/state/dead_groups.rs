@@ -13,6 +13,7 @@ pub(crate) use alike::Alike;
 use crate::context::Context;
 use crate::history::Place;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{ExecutionState, FinalExecution};
@@ -35,9 +36,8 @@ pub(super) fn enter(
     done: &mut FinalExecution,
     place: Place,
 ) -> Result<(), Fault> {
-    // Rows and fields of level 2, see `punctual_base::record`.
     let is_dead = done.execution.state == ExecutionState::DeadLettered;
-    if !is_dead || context.state.cluster.level() < 2 {
+    if !is_dead || !context.has(feature::DEAD_LETTER_GROUPS) {
         return Ok(());
     }
     let tenant = done.execution.tenant;

@@ -28,6 +28,7 @@ use crate::prefetch::Rows;
 use crate::quotas;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::after::{self, Awaited};
@@ -211,7 +212,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         delivery_id: None,
         links: None,
     };
-    if execution.template.is_http_job() && context.state.cluster.level() >= 3 {
+    if execution.template.is_http_job() && context.has(feature::DELIVERY_IDS) {
         execution.delivery_id = Some(delivery_id(context.state.cluster.id, &execution));
     }
     execution

@@ -18,6 +18,7 @@ use crate::label_index;
 use crate::notices::{self, alarm};
 use crate::{batches, chains, dead_groups, dependencies, history, operations, parking, schedules};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::ScheduleId;
 use punctual_model::command::outcome::Effect;
 use punctual_model::due::DueKind;
@@ -355,7 +356,7 @@ pub(super) fn count_outcome(
     status: &mut ScheduleStatus,
     done: &FinalExecution,
 ) {
-    if context.state.cluster.level() >= 2 {
+    if context.has(feature::DAILY_TALLIES) {
         status.count_day(&done.execution, done.finished_at);
     }
     let total = match done.execution.state {

@@ -21,6 +21,7 @@ use crate::resident::Resident;
 use crate::{limits, parking};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_model::command::leases::{GrantItem, GrantLeases};
@@ -136,7 +137,7 @@ fn fits(
         return Err(GrantRefusal::NotReady);
     }
     // From level 2 on it takes any slot that is free: the first of its key may stand where no worker comes.
-    if execution.parked && context.state.cluster.level() < 2 {
+    if execution.parked && !context.has(feature::PARKED_GRANTS) {
         return Err(GrantRefusal::KeyFull);
     }
     // Its deadline has come: the entry that ends it is on its way.

@@ -17,6 +17,7 @@ use crate::operations;
 use crate::parking;
 use crate::retrying::{self, Next, Wish};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::Effect;
@@ -108,8 +109,7 @@ pub(super) fn end(
     let freed = parking::give_back(context, &lease);
     let next = settle(context, &mut execution, &lease, &end, is_spared)?;
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
-    // A field of level 2, see `punctual_base::record`.
-    let is_marked = is_cut && context.state.cluster.level() >= 2;
+    let is_marked = is_cut && context.has(feature::TRUNCATED_ERRORS);
     if execution.attempts.len() >= ATTEMPTS_KEPT_MAX {
         // The first one stays; the oldest of the others makes room.
         let oldest = execution.attempts.remove(1);
@@ -186,7 +186,7 @@ fn settle(
         })?;
     }
     let wish = Wish {
-        is_retry_after: execution.template.is_http_job() && context.state.cluster.level() >= 3,
+        is_retry_after: execution.template.is_http_job() && context.has(feature::HTTP_RETRY_AFTER),
         ..end.wish
     };
     Ok(

@@ -13,6 +13,7 @@ use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::tenant_deletion;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::command::operations::{
@@ -58,7 +59,7 @@ impl Apply for CreateOperation {
         });
         let mut target = target(context, tenant, id)?;
         // The audit record outlives the operation. In the target, the filter is covered by the hash chain.
-        if context.state.cluster.level() >= 3 {
+        if context.has(feature::AUDITED_FILTERS) {
             target = format!("{target} {}", self.spec.summary());
         }
         context.audit(tenant, "operation.create", target)?;

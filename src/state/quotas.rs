@@ -5,6 +5,7 @@
 
 use crate::gates::{Gate, Subject};
 use crate::resident::Resident;
+use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::limits::{KEYS, tenant_share};
 use punctual_base::width;
@@ -67,7 +68,7 @@ pub(super) fn within(quota: Quota, limit: u64, current: u64) -> Result<(), Refus
 
 /// Whether tenants have shares of the cluster's limits. A cluster with one tenant keeps the whole limit for it.
 pub(super) fn has_shares(state: &Resident) -> bool {
-    state.cluster.level() >= 3 && state.tenants.len() > 1
+    state.cluster.has(feature::TENANT_SHARES) && state.tenants.len() > 1
 }
 
 /// Whether a tenant that uses `own` of a cluster's limit may use one more while other tenants use `others`.

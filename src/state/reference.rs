@@ -43,6 +43,7 @@ mod trails;
 
 use std::collections::BTreeMap;
 
+use punctual_base::feature;
 use punctual_base::ids::{
     ExecutionId, OperationId, QueueId, Revision, ScheduleId, TenantId, TenantNo,
 };
@@ -433,7 +434,9 @@ impl Model {
             revision: self.revision(),
             rate_tat_ns: 0,
             dead_letters: None,
-            created_by: by.map(TenantNo).filter(|_| self.cluster.level() > 2),
+            created_by: by
+                .map(TenantNo)
+                .filter(|_| self.cluster.has(feature::TENANT_SHARES)),
             notify: None,
             log_max_bytes: None,
         };

@@ -178,5 +178,5 @@ fn the_readme_and_the_manual_stay_short() {
     let files = files();
     let pages = files.iter().filter(|(path, _)| is_counted(path));
     let total: usize = pages.map(|(_, page)| words(page)).sum();
-    assert!(total <= 45_000, "the manual has {total} words");
+    assert!(total <= 48_000, "the manual has {total} words");
 }

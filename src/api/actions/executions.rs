@@ -9,6 +9,7 @@ use crate::actions::batches::{self, submission_to};
 use crate::actions::{Done, Purpose};
 use crate::call::{Call, is_traceparent};
 use crate::idempotency::fingerprint;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::executions::{
@@ -201,7 +202,9 @@ pub async fn replay_execution(
 /// What marks a due time as a calendar time, once every member reads that.
 pub fn due_offset(api: &Api) -> Option<i64> {
     let cluster = &api.replica.resident().cluster;
-    (cluster.level() >= 2).then(|| cluster.corrections.offset())
+    cluster
+        .has(feature::CLOCK_CORRECTIONS)
+        .then(|| cluster.corrections.offset())
 }
 
 /// Changes when an execution may run; `due_at`: `None` is at once.

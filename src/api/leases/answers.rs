@@ -1,5 +1,6 @@
 //! What a worker is answered: leases, and what became of its reports.
 
+use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_leader::Claimed;
@@ -36,7 +37,7 @@ pub fn claimed_out(
 /// Whether the cluster stores the logs of jobs.
 #[must_use]
 pub fn accepts_logs(resident: &Resident) -> bool {
-    resident.cluster.level() >= crate::logs::write::LEVEL
+    resident.cluster.has(feature::JOB_LOGS)
 }
 
 fn lease_out(

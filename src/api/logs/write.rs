@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::rates::Class;
 use crate::call::Call;
 use crate::{Api, leases as lease};
+use punctual_base::feature;
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::width::{to_u64, to_usize};
 use punctual_model::command::Envelope;
@@ -26,8 +27,6 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// The feature level from which logs are stored.
-pub const LEVEL: u16 = 3;
 /// Uncompressed bytes of all requests that are proposed and not yet applied.
 pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
 /// Cost of the chunks in one command. It keeps the rows that trimming deletes below the limit of a command.
@@ -159,7 +158,7 @@ fn log_targets(
                 == (named.fencing_token, named.attempt, worker)
                 && call.rights.reaches_lease(&resident, lease)
         })?;
-        let is_stored = resident.cluster.level() >= LEVEL && call.rehearsal.is_none();
+        let is_stored = resident.cluster.has(feature::JOB_LOGS) && call.rehearsal.is_none();
         Some(Target {
             tenant: lease.tenant,
             stored: lease.log.map_or(0, |log| log.end),

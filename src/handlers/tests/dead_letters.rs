@@ -1,5 +1,6 @@
 //! Dead letters by what went wrong.
 
+use punctual_base::feature;
 use serde_json::{Value, json};
 
 use super::whole::{EXECUTIONS, Nodes, reference};
@@ -17,7 +18,13 @@ async fn die(nodes: &Nodes, id: &str, message: &str) {
 #[tokio::test(start_paused = true)]
 async fn one_read_says_how_many_failed_alike_and_a_list_shows_them() {
     let nodes = Nodes::two(630).await;
-    while nodes.cluster.replica().resident().cluster.level() < 2 {
+    while !nodes
+        .cluster
+        .replica()
+        .resident()
+        .cluster
+        .has(feature::DEAD_LETTER_GROUPS)
+    {
         nodes.cluster.pass(100).await;
     }
     assert_eq!(

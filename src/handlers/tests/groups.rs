@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::whole::{Nodes, reference};
 use crate::testing::Answered;
 use punctual_api::access::Login;
+use punctual_base::feature;
 
 const GUIDE: &str = include_str!("../../../docs/guides/chains-and-batches.md");
 const TENANT: &str = "/v1/tenants/default";
@@ -21,7 +22,13 @@ struct Site(Nodes);
 impl Site {
     async fn new(seed: u64) -> Self {
         let nodes = Nodes::two(seed).await;
-        while nodes.cluster.replica().resident().cluster.level() < 3 {
+        while !nodes
+            .cluster
+            .replica()
+            .resident()
+            .cluster
+            .has(feature::GROUPS)
+        {
             nodes.cluster.pass(100).await;
         }
         Self(nodes)

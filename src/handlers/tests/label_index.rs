@@ -1,5 +1,6 @@
 //! Searching by an indexed label.
 
+use punctual_base::feature;
 use serde_json::{Value, json};
 
 use super::whole::{EXECUTIONS, Nodes};
@@ -27,7 +28,13 @@ async fn found(nodes: &Nodes, filter: &str) -> (Vec<Value>, usize) {
 #[tokio::test(start_paused = true)]
 async fn an_index_is_built_in_the_background_and_finds_what_a_scan_finds() {
     let nodes = Nodes::two(931).await;
-    while nodes.cluster.replica().resident().cluster.level() < 3 {
+    while !nodes
+        .cluster
+        .replica()
+        .resident()
+        .cluster
+        .has(feature::LABEL_INDEXES)
+    {
         nodes.cluster.pass(100).await;
     }
     let job = |n: usize| {

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use crate::testing::{Answered, Node};
+use punctual_base::feature;
 use punctual_wire::limits;
 
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
@@ -20,7 +21,7 @@ impl Job {
         let node = Node::leading();
         let body = r#"{"execution_id":"e","kind":"k","retry":{"initial_backoff":"0s"}}"#;
         node.ask("POST", EXECUTIONS, body).await.must(201);
-        while node.api.replica.resident().cluster.level() < 3 {
+        while !node.api.replica.resident().cluster.has(feature::JOB_LOGS) {
             node.cluster.pass(100).await;
         }
         let mut job = Self {

@@ -1,5 +1,6 @@
 //! Options and reports that need feature level 3: backfills of gaps, deletion with open work, dead letter limits, audit filters.
 
+use punctual_base::feature;
 use serde_json::{Value, json};
 
 use super::whole::{EXECUTIONS, Nodes, reference};
@@ -9,7 +10,13 @@ const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
 async fn upgraded(seed: u64) -> Nodes {
     let nodes = Nodes::two(seed).await;
-    while nodes.cluster.replica().resident().cluster.level() < 3 {
+    while !nodes
+        .cluster
+        .replica()
+        .resident()
+        .cluster
+        .has(feature::FORCED_REPLAYS)
+    {
         nodes.cluster.pass(100).await;
     }
     nodes

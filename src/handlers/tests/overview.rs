@@ -1,5 +1,6 @@
 //! What needs somebody, the last hour, and the days of a schedule.
 
+use punctual_base::feature;
 use serde_json::{Value, json};
 
 use super::whole::{Nodes, reference};
@@ -8,7 +9,13 @@ const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
 async fn with_schedule(seed: u64, body: Value) -> Nodes {
     let nodes = Nodes::two(seed).await;
-    while nodes.cluster.replica().resident().cluster.level() < 2 {
+    while !nodes
+        .cluster
+        .replica()
+        .resident()
+        .cluster
+        .has(feature::DEAD_LETTER_GROUPS)
+    {
         nodes.cluster.pass(100).await;
     }
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;

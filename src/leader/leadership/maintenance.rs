@@ -12,6 +12,7 @@ use crate::leadership::scheduler::Scheduler;
 use crate::leadership::term::{Origin, Term};
 use crate::proposer::Queued;
 use crate::sweeps::{self, Resume, Swept};
+use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::AdminCommand;
@@ -144,7 +145,7 @@ impl Maintenance {
             return;
         }
         self.next_host_report = now + HOSTS_EVERY;
-        if term.shared.level() >= 3 {
+        if feature::GROUPS.is_in(term.shared.level()) {
             let reports = term.shared.workers.lock().host_reports();
             for report in reports {
                 term.push_urgent(report.into(), Origin::Hosts);
@@ -186,7 +187,7 @@ impl Maintenance {
             }
         } else if now >= self.next_logs.0 {
             self.next_logs.0 = now + sweeps::logs::EVERY.to_duration();
-            if term.shared.level() >= 3 {
+            if feature::JOB_LOGS.is_in(term.shared.level()) {
                 self.sweeping = true;
                 let cursors = std::mem::take(&mut self.next_logs.1);
                 term.spawn_job(move || sweeps::logs::check(&replica, cursors).map(Message::Swept));

@@ -12,6 +12,7 @@ use crate::hour::Hour;
 use crate::leadership::{Ended, QUORUM_LOST, elapsed_since, outcomes_of};
 use crate::proposer::Parcel;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::time::Timestamp;
 use punctual_model::command::admin::{AdminCommand, CorrectClock, TakeOffice};
 use punctual_model::command::codec;
@@ -109,7 +110,7 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
     loop {
         still_leads(shared, term)?;
         let replicated = shared.replicated_time();
-        let is_read = shared.level() >= 2;
+        let is_read = feature::CLOCK_CORRECTIONS.is_in(shared.level());
         let (standing, correction, leap, state) = {
             let mut clock = shared.clock.lock();
             let standing = clock.take_office(replicated);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Swept;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::QueueNo;
 use punctual_base::time::Millis;
 use punctual_base::width;
@@ -40,7 +41,7 @@ fn limits(resident: &Resident) -> BTreeMap<QueueNo, u64> {
 /// Whether the sweep may find anything.
 #[must_use]
 pub fn is_needed(resident: &Resident) -> bool {
-    resident.cluster.level() >= 3
+    resident.cluster.has(feature::DEAD_LETTER_LIMITS)
         && (!resident.cluster.dead_letters_grouped || !limits(resident).is_empty())
 }
 

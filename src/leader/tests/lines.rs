@@ -4,6 +4,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::testing::START;
+use punctual_base::feature;
 use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey, SetPause};
 use punctual_model::policy::{PauseInfo, RateLimit};
 
@@ -39,7 +40,12 @@ async fn limit_key(leader: &Arc<Leader>, max_leased: Option<u32>, rate: Option<R
 
 /// Waits until the cluster has the feature level at which parked work may be granted.
 async fn at_level_2(cluster: &Cluster) {
-    while cluster.replica().resident().cluster.level() < 2 {
+    while !cluster
+        .replica()
+        .resident()
+        .cluster
+        .has(feature::PARKED_GRANTS)
+    {
         cluster.pass(100).await;
     }
 }

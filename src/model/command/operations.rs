@@ -7,6 +7,7 @@ use crate::command::executions::{CancelExecution, DeleteExecution, ReplayExecuti
 use crate::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use crate::operation::{OperationId, OperationSpec};
 use crate::policy::Overlap;
+use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 
@@ -16,7 +17,11 @@ pub const ITEMS_MAX: usize = 100;
 /// Most items of one [`StepOperation`] in a cluster of feature level `level`. Nodes of level 2 reject more than [`ITEMS_MAX`].
 #[must_use]
 pub const fn items_max(level: u16) -> usize {
-    if level >= 3 { 250 } else { ITEMS_MAX }
+    if feature::LARGE_OPERATION_STEPS.is_in(level) {
+        250
+    } else {
+        ITEMS_MAX
+    }
 }
 
 /// See each variant.

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::prefetch::Rows;
 use crate::quotas::{has_shares, within, within_share_of};
 use crate::resident::Resident;
+use punctual_base::feature;
 use punctual_base::ids::{Revision, TenantNo, TokenId};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
@@ -79,7 +80,7 @@ fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> R
             return Err(Refusal::RevisionMismatch { current });
         }
         let children = live().filter(|row| row.spec.parent.as_ref() == Some(id));
-        let most = match id.is_identity() && state.cluster.level() >= 3 {
+        let most = match id.is_identity() && state.cluster.has(feature::SINGLE_SIGN_ON) {
             true => SESSIONS_MAX,
             false => CHILDREN_MAX,
         };

@@ -5,6 +5,7 @@
 use super::Registry;
 use crate::context::Context;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::limits;
 use punctual_model::control::{ControlState, ResourceName, ResourceSpec};
 use punctual_store::keys::control as keys;
@@ -24,7 +25,7 @@ pub(super) fn archive(
     state: &mut ControlState,
     row: &ResourceSpec,
 ) -> Result<(), Fault> {
-    if context.state.cluster.level() < 3 {
+    if !context.has(feature::DELETED_VERSIONS) {
         return Ok(());
     }
     let (number, mut bytes) = (state.deleted_count, 0);

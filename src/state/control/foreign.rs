@@ -15,6 +15,7 @@ use crate::executions::{self, NewExecution};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_base::time::Millis;
 use punctual_base::{limits, system};
@@ -121,7 +122,7 @@ pub(super) fn dispatch(
     // Scans stop vouching for a job while it waits to be read, so keep what the last one vouched for.
     if observes
         && row.execution.is_none()
-        && context.state.cluster.level() >= 3
+        && context.has(feature::PROVIDER_HEALTH)
         && let Some((provider, _)) = row.site.address()
         && let Some(provider) = Registry(&context.txn).provider(provider)?
     {

@@ -7,6 +7,7 @@ use crate::desired::{gate, verdict};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::limits;
 use punctual_base::time::Millis;
@@ -55,7 +56,7 @@ fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
     let (plans, now) = (Registry(&context.txn).plans()?, context.now);
     let rejected = plans.iter().rev().filter(|plan| plan.rejected.is_some());
     let protected = rejected.take(limits::PLANS.longest() / 2).last();
-    let protected = protected.filter(|_| context.state.cluster.level() >= 3);
+    let protected = protected.filter(|_| context.has(feature::LASTING_REJECTIONS));
     let is_wanted = |plan: &&ChangePlan| match plan.rejected {
         Some(_) => protected.is_some_and(|oldest| plan.revision >= oldest.revision),
         None => {
@@ -80,7 +81,8 @@ fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str 
 
 /// Records which policies, versions and rules allowed or blocked a plan.
 fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fault> {
-    let text = verdict::describe(&plan.evaluation).filter(|_| context.state.cluster.level() >= 3);
+    let text =
+        verdict::describe(&plan.evaluation).filter(|_| context.has(feature::POLICY_EVIDENCE));
     let record = ("plan.verdict", plan.frozen.hash.clone());
     text.map_or(Ok(()), |text| {
         context.audit_note(NO_TENANT, record, text, None)
@@ -153,7 +155,7 @@ impl Apply for PutPlan {
                 let is_unspent =
                     former.applied == 0 && former.rejected.is_none() && now < former.expires_at;
                 // Its author and a rejection stay until it has been applied.
-                let stands = context.state.cluster.level() >= 3
+                let stands = context.has(feature::LASTING_REJECTIONS)
                     && former.applied < former.frozen.change_count();
                 if former.frozen.hash == self.frozen.hash && (is_unspent || stands) {
                     (plan.author, plan.rejected) = (former.author, former.rejected);

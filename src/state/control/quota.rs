@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::quotas::within;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_store::KeyRange;
@@ -53,7 +54,7 @@ pub(crate) fn room_for_schedule(
         .get(tenant)
         .and_then(|no| state.tenants.get(no));
     let limit = row.and_then(|row| row.spec.schedules_max);
-    let Some(limit) = limit.filter(|_| state.cluster.level() >= 3) else {
+    let Some(limit) = limit.filter(|_| state.cluster.has(feature::MANAGED_QUOTAS)) else {
         return Ok(Ok(()));
     };
     // The exact count reads a row for each schedule, so it is made only near the limit.

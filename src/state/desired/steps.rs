@@ -20,6 +20,7 @@ pub use evidence::Evidence;
 pub use repairs::{AUTOMATIC, is_held};
 
 use crate::desired::{drift, gate};
+use punctual_base::feature;
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::control::ControlRefusal;
@@ -60,7 +61,8 @@ fn brief(mut evaluation: Evaluation, level: u16) -> Evaluation {
     evaluation.findings.retain(|finding| !finding.is_shadow);
     evaluation.findings.dedup_by(|one, other| {
         one.effect == other.effect
-            && (level < 3 || (one.policy == other.policy && one.rule == other.rule))
+            && (!feature::POLICY_EVIDENCE.is_in(level)
+                || (one.policy == other.policy && one.rule == other.rule))
     });
     evaluation.waves = None;
     evaluation

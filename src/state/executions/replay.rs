@@ -12,6 +12,7 @@ use crate::resident::Resident;
 use crate::schedules;
 use crate::{chains, dependencies};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::executions::ReplayExecution;
 use punctual_model::command::outcome::{Refusal, Written};
@@ -47,7 +48,7 @@ impl Apply for ReplayExecution {
             return Err(Refusal::ExecutionNotFound.into());
         };
         let state = done.execution.state;
-        let takes_any = self.force && context.state.cluster.level() >= 3;
+        let takes_any = self.force && context.has(feature::FORCED_REPLAYS);
         if state != ExecutionState::DeadLettered && !takes_any {
             return Err(Refusal::NotDeadLettered { state }.into());
         }

@@ -6,6 +6,7 @@ use crate::executions::{self, NewExecution};
 use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
@@ -88,7 +89,7 @@ fn create(
     if status.ran_until(at).is_some() && !planted("set_back_fires_again") {
         return Ok(Err(SkipRecord::single(at, SkipReason::Superseded, None)));
     }
-    if context.state.cluster.level() >= 2 {
+    if context.has(feature::CLOCK_CORRECTIONS) {
         status.note_run(previous, at);
     }
     let run = NewRun {

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::brake::BrakeScope;
@@ -165,7 +166,7 @@ pub(crate) fn payload(
         n => format!(" ({n} more since the last notice)"),
     };
     told.text = format!("{owner}{name} {text}{more}");
-    if level >= 3 {
+    if feature::ESCAPED_NOTIFICATIONS.is_in(level) {
         // Slack reads `text` as markup, in which these characters make mentions and links. The other fields stay as they are.
         told.text = told
             .text

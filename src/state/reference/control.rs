@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Answer, Model, since_start};
+use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::channel::Subscriber;
@@ -193,8 +194,8 @@ impl Model {
         } else if old.applied > 0 && self.unmoved(&parts[0].changes).is_err() {
             return Err(Refusal::Superseded);
         }
-        let is_unfinished =
-            self.cluster.level() >= 3 && old.applied < old.frozen.parts.iter().sum();
+        let is_unfinished = self.cluster.has(feature::LASTING_REJECTIONS)
+            && old.applied < old.frozen.parts.iter().sum();
         let kept = if old.applied == 0 && old.rejected.is_none() && old.expires_at > self.now {
             old
         } else if is_unfinished {
@@ -507,7 +508,7 @@ impl Model {
         let versions = self.control.resources.remove(name);
         self.control
             .deleted
-            .extend(versions.filter(|_| self.cluster.level() >= 3));
+            .extend(versions.filter(|_| self.cluster.has(feature::DELETED_VERSIONS)));
         if name.kind == ResourceKind::Policy {
             let state = self.control.state.get_or_insert_default();
             state.policies.remove(&name.name);

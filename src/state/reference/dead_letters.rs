@@ -3,6 +3,7 @@
 use super::admin::wrote;
 use super::{Answer, Model, Record, history_key};
 use crate::dead_groups::Alike;
+use punctual_base::feature;
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{ExecutionState, FinalExecution};
@@ -53,7 +54,7 @@ impl Model {
         }
         for item in &command.ungrouped {
             if let Some((key, mut done)) = self.dead_letter(item)
-                && self.cluster.level() >= 2
+                && self.cluster.has(feature::DEAD_LETTER_GROUPS)
             {
                 done.error_group = Some(Alike::of(&done).group());
                 self.history.insert(key, Record::Final(done));

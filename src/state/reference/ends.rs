@@ -7,6 +7,7 @@ use super::{
 };
 use crate::dead_groups::Alike;
 use crate::notices::News;
+use punctual_base::feature;
 use punctual_base::ids::ExecutionId;
 use punctual_base::rule::When;
 use punctual_base::time::Millis;
@@ -127,7 +128,7 @@ impl Model {
             replayed_as: None,
             error_group: None,
         };
-        if state == ExecutionState::DeadLettered && self.cluster.level() >= 2 {
+        if state == ExecutionState::DeadLettered && self.cluster.has(feature::DEAD_LETTER_GROUPS) {
             done.error_group = Some(Alike::of(&done).group());
         }
         self.history
@@ -219,7 +220,7 @@ impl super::Planned {
         });
         let excess = status.recent.len().saturating_sub(10);
         status.recent.drain(..excess);
-        if level < 2 {
+        if !feature::DAILY_TALLIES.is_in(level) {
             return;
         }
         let [due, today] = [row.due_at, done.finished_at]

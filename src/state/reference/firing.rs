@@ -3,6 +3,7 @@
 use super::executions::New;
 use super::schedules::goes_forward;
 use super::{Answer, DAYS_30, Model, Planned, Record, class_bucket, history_key, since_start};
+use punctual_base::feature;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
@@ -134,7 +135,7 @@ impl Model {
         {
             return Err(skipped(SkipReason::Superseded, None));
         }
-        if self.cluster.level() >= 2 {
+        if self.cluster.has(feature::CLOCK_CORRECTIONS) {
             planned.status.note_run(previous, nominal_at);
         }
         let due_at = self.cluster.corrections.logged(due_at);

@@ -2,6 +2,7 @@
 //! wrong ones.
 
 use super::Model;
+use punctual_base::feature;
 use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::brake::{BrakeScope, BrakeSpec};
@@ -129,8 +130,10 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
         3 => Some(channels::command(dice)),
-        18 | 19 if model.cluster.level() >= 3 => Some(label_index::command(model, dice)),
-        20 | 21 if model.cluster.level() >= 3 => Some(logs::command(model, dice)),
+        18 | 19 if model.cluster.has(feature::LABEL_INDEXES) => {
+            Some(label_index::command(model, dice))
+        }
+        20 | 21 if model.cluster.has(feature::JOB_LOGS) => Some(logs::command(model, dice)),
         23 => Some(records::command(model, dice)),
         _ => None,
     }

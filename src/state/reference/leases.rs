@@ -4,6 +4,7 @@ use super::attempts::{Next, lost, repeat, settle};
 use super::executions::Name;
 use super::retries::take;
 use super::{CLASS_HOURS, DAYS_3, DAYS_30, DAYS_90, Model, class_bucket, class_keeping, timer};
+use punctual_base::feature;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::leases::{
@@ -95,7 +96,7 @@ impl Model {
         if open.lease.is_some() || row.state != ExecutionState::Ready || row.queue != item.queue {
             return Err(GrantRefusal::NotReady);
         }
-        if row.parked && self.cluster.level() < 2 {
+        if row.parked && !self.cluster.has(feature::PARKED_GRANTS) {
             return Err(GrantRefusal::KeyFull);
         }
         let had_one_now = row.attempts.iter().any(|a| a.fencing_token == self.token);
@@ -508,7 +509,7 @@ impl Model {
                 Next::Final(..) => None,
                 Next::Again(_, delay) => Some(delay),
             },
-            truncated: ending.truncated && self.cluster.level() > 1,
+            truncated: ending.truncated && self.cluster.has(feature::TRUNCATED_ERRORS),
             log_bytes: lease.log.map_or(0, |log| log.end),
         });
         if let Next::Again(..) = next {

@@ -3,6 +3,7 @@
 use super::executions::{Name, New};
 use super::hosts::is_on_hosts;
 use super::{Answer, Model, Record, demand, timer};
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
 use punctual_model::chain::ChainRun;
 use punctual_model::command::executions::{ReplayExecution, RescheduleExecution};
@@ -30,7 +31,7 @@ impl Model {
         let (key, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
         let dead = done.execution;
         if dead.state != ExecutionState::DeadLettered
-            && (!command.force || self.cluster.level() < 3)
+            && (!command.force || !self.cluster.has(feature::FORCED_REPLAYS))
         {
             return Err(Refusal::NotDeadLettered { state: dead.state });
         }
@@ -70,7 +71,7 @@ impl Model {
             false => self.awaited_again(dead)?,
         };
         let mut links = dead.links.clone();
-        if dead.cause == Cause::Dependency && self.cluster.level() >= 3 {
+        if dead.cause == Cause::Dependency && self.cluster.has(feature::GROUPS) {
             links.get_or_insert_default();
         }
         if let (Some(run), ChainRun::Manual(root)) = (dead.run_of(), ChainRun::of(dead))

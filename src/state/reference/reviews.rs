@@ -2,6 +2,7 @@
 
 use super::control::is_approver;
 use super::{Answer, Model};
+use punctual_base::feature;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::control::{Evaluation, RuleEffect};
@@ -10,7 +11,7 @@ impl Model {
     /// Evaluations in histories have at most one finding, and it has no texts.
     pub(super) fn audit_verdict(&mut self, hash: &str, evaluation: &Evaluation) {
         let enforced = evaluation.findings.iter().find(|one| !one.is_shadow);
-        let Some(finding) = enforced.filter(|_| self.cluster.level() >= 3) else {
+        let Some(finding) = enforced.filter(|_| self.cluster.has(feature::POLICY_EVIDENCE)) else {
             return;
         };
         let effect = match finding.effect {

@@ -1,6 +1,7 @@
 //! Definition, pause and removal of schedules.
 
 use super::{Answer, Model, Planned, demand, timer};
+use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::Actor;
 use punctual_model::command::Expect;
@@ -166,7 +167,7 @@ impl Model {
             self.start_buffered(&mut planned, true);
         }
         let has_moved = planned.former[&(newest - 1)].queue != queue;
-        if has_moved && self.cluster.level() >= 2 {
+        if has_moved && self.cluster.has(feature::QUEUE_MOVES) {
             let revision = self.revision();
             for id in &planned.status.open {
                 let open = self.open.get_mut(&(planned.row.tenant.0, id.to_string()));

@@ -2,6 +2,7 @@
 
 use super::admin::wrote;
 use super::{Answer, DAYS_90, Model, Record, class_bucket, class_keeping, history_key};
+use punctual_base::feature;
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::Written;
 
@@ -51,7 +52,7 @@ impl Model {
             .concat()
         };
         let records = std::mem::take(&mut self.trails.records);
-        if records > 0 && self.cluster.level() > 1 {
+        if records > 0 && self.cluster.has(feature::AUDIT_CHAIN) {
             self.trails.links += 1;
             self.history
                 .insert(key(DAYS_90, b'H'), Record::Link(self.trails.links, records));

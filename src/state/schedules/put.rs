@@ -11,6 +11,7 @@ use crate::notices::alarm;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::Actor;
 use punctual_model::command::operations::UpdateSchedule;
@@ -235,7 +236,7 @@ fn replace(
         // Nothing has to wait for others any more.
         overlap::start_all(context, schedule.tenant, &mut status)?;
     }
-    if queue != former.queue && context.state.cluster.level() >= 2 {
+    if queue != former.queue && context.has(feature::QUEUE_MOVES) {
         take_along(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);

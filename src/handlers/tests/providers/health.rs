@@ -1,6 +1,7 @@
 //! Health: the evidence of runs, what `apply` retries, unfinished plans, and the totals that are derived from it.
 
 use super::*;
+use punctual_base::feature;
 
 fn native() -> Value {
     json!({"kind": "Schedule", "name": "default/a", "spec": {"rule": {"cron": "* * * * *"}, "retry": {"max_attempts": 1}}})
@@ -11,7 +12,13 @@ impl Site {
     pub(super) async fn current(manifests: Value) -> Self {
         let site = Self::with(manifests).await;
         let node = &site.admin.0;
-        while node.api.replica.resident().cluster.level() < 3 {
+        while !node
+            .api
+            .replica
+            .resident()
+            .cluster
+            .has(feature::PROVIDER_HEALTH)
+        {
             node.cluster.pass(100).await;
         }
         site

@@ -20,6 +20,7 @@ use crate::leadership::term::Term;
 use crate::lines::Filter;
 use crate::sweeps::has_free_slot;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::ReadyItem;
@@ -109,7 +110,7 @@ impl ClaimServer {
         let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
         let now = Instant::now();
-        if resident.cluster.level() < 2 || self.claims.waiting() == 0 {
+        if !resident.cluster.has(feature::PARKED_GRANTS) || self.claims.waiting() == 0 {
             return;
         }
         self.free_slots
@@ -147,7 +148,7 @@ impl ClaimServer {
         let Some(waiter) = self
             .claims
             .get(id)
-            .filter(|_| resident.cluster.level() >= 2)
+            .filter(|_| resident.cluster.has(feature::PARKED_GRANTS))
         else {
             return false;
         };

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::Machine;
 use crate::desired::freeze::hash;
 use crate::desired::{document, drift, verdict};
+use punctual_base::feature;
 use punctual_model::command::provider::StepObservation;
 use punctual_model::provider::{ObservedJob, SendOutcome, StepKind};
 
@@ -41,7 +42,7 @@ impl Machine<'_> {
             "{text}; operation {}, version {}, {step}, attempt {}",
             operation.number, operation.resource_version, operation.attempt
         );
-        let detail = detail.filter(|_| self.level >= 3);
+        let detail = detail.filter(|_| feature::POLICY_EVIDENCE.is_in(self.level));
         self.evidence.push((action, Evidence { text, detail }));
     }
 
@@ -49,7 +50,7 @@ impl Machine<'_> {
     pub(super) fn digest(&self, job: Option<&ObservedJob>) -> String {
         match job {
             None => "absent".to_owned(),
-            Some(job) if self.level < 3 => drift::observed_hash(job),
+            Some(job) if !feature::POLICY_EVIDENCE.is_in(self.level) => drift::observed_hash(job),
             Some(job) if job.problem.is_some() => "unable to run".to_owned(),
             Some(job) if job.enabled => "enabled".to_owned(),
             Some(_) => "disabled".to_owned(),
@@ -58,14 +59,17 @@ impl Machine<'_> {
 
     /// `what` happened, and then `job` was observed.
     pub(super) fn observed_after(&self, what: &str, job: Option<&ObservedJob>) -> String {
-        let link = if self.level < 3 { "after" } else { "job is" };
+        let link = match feature::POLICY_EVIDENCE.is_in(self.level) {
+            true => "job is",
+            false => "after",
+        };
         format!("{what}, {link} {}", self.digest(job))
     }
 
     pub(super) fn note_sent(&mut self, outcome: SendOutcome, token: &str, seen: &StepObservation) {
         let (outcome, request) = (outcome.as_str(), seen.request_id.as_deref());
         let text = match request {
-            _ if self.level < 3 => format!(
+            _ if !feature::POLICY_EVIDENCE.is_in(self.level) => format!(
                 "{outcome}, token {token}, request {}, answer {}",
                 request.unwrap_or("unnamed"),
                 hash(&seen.detail)
@@ -79,7 +83,7 @@ impl Machine<'_> {
     /// Records the operation's new evaluation.
     pub(super) fn note_evaluation(&mut self) {
         let evaluation = &self.row.operation.evaluation;
-        let text = if self.level < 3 {
+        let text = if !feature::POLICY_EVIDENCE.is_in(self.level) {
             let said = evaluation
                 .findings
                 .first()
@@ -118,7 +122,7 @@ impl Machine<'_> {
     pub(super) fn note_sending(&mut self, step: StepKind, token: &str, job: Option<&ObservedJob>) {
         let (desired, operation) = (&self.row.subject().desired, &self.row.operation);
         let head = format!("to {}, token {token}", desired.provider);
-        if self.level < 3 {
+        if !feature::POLICY_EVIDENCE.is_in(self.level) {
             let (fence, policies) = (operation.fence, operation.evaluation.policy_version);
             let text = format!(
                 "{head}, fence {fence}, policy version {policies}, before {}",

@@ -4,6 +4,7 @@
 //! leader has evaluated the policies for it, as it does for a plan.
 
 use super::{Machine, approvals_missing};
+use punctual_base::feature;
 use punctual_base::limits;
 use punctual_base::time::Timestamp;
 use punctual_model::control::{ChangeAction, Evaluation};
@@ -53,7 +54,7 @@ impl Machine<'_> {
     pub(super) fn begin_repair(&mut self, by: &str) {
         self.archive();
         self.begin(StepPurpose::Repair, &[StepKind::Put]);
-        if self.level >= 3 {
+        if feature::GOVERNED_REPAIRS.is_in(self.level) {
             self.row.operation.action = ChangeAction::Update;
         }
         self.submit(Some(by));
@@ -61,7 +62,7 @@ impl Machine<'_> {
 
     /// Makes the operation pass the policies again. A new `author` starts without approvals.
     fn submit(&mut self, author: Option<&str>) {
-        if self.level < 3 {
+        if !feature::GOVERNED_REPAIRS.is_in(self.level) {
             return;
         }
         let operation = &mut self.row.operation;
@@ -87,7 +88,7 @@ impl Machine<'_> {
     /// Adds the operation to the earlier ones, before another replaces it.
     pub(super) fn archive(&mut self) {
         let (operation, earlier) = (&self.row.operation, &mut self.row.earlier);
-        if self.level < 3 || operation.number == 0 {
+        if !feature::GOVERNED_REPAIRS.is_in(self.level) || operation.number == 0 {
             return;
         }
         earlier.push(PastOperation {

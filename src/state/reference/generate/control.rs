@@ -2,6 +2,7 @@
 
 use super::{Dice, Model, put_queue, put_tenant, schedules};
 use crate::reference::control::edited;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_model::command::control::*;
@@ -100,7 +101,7 @@ fn command(model: &Model, dice: &mut Dice) -> Command {
             ])
             .clone(),
         (5..=12, Err(ControlRefusal::Status(PlanStatus::Rejected)))
-            if model.cluster.level() >= 3 =>
+            if model.cluster.has(feature::LASTING_REJECTIONS) =>
         {
             PlanReview::Reopen(dice.word(PEOPLE).into())
         }

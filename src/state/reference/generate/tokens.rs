@@ -1,6 +1,7 @@
 //! Tokens: created, given another secret, minted by others, revoked, used.
 
 use super::{Dice, Model, expect};
+use punctual_base::feature;
 use punctual_base::ids::{TokenId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
@@ -23,7 +24,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
             drained: Vec::from_iter(
                 WorkerId::new("w")
                     .ok()
-                    .filter(|_| model.cluster.level() > 2),
+                    .filter(|_| model.cluster.has(feature::AUDITED_DRAINS)),
             ),
         }),
         _ => {

@@ -1,0 +1,102 @@
+//! The features that need a minimum feature level.
+//!
+//! During a rolling upgrade, nodes of two releases apply the same log and must reach the same state. So any change to what
+//! apply does, and any new data that is written without a request, waits for its constant here. New fields of requests need
+//! no constant: the leader rejects them by their rows in [`crate::record::ADDED`].
+
+/// Behaviour that starts once the cluster has reached a feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Feature(u16);
+
+impl Feature {
+    /// The lowest level that has the feature.
+    #[must_use]
+    pub const fn level(self) -> u16 {
+        self.0
+    }
+
+    /// Whether a cluster at `level` has the feature.
+    #[must_use]
+    pub const fn is_in(self, level: u16) -> bool {
+        level >= self.0
+    }
+}
+
+/// The cluster's row lists the schedules that paused themselves or are overdue.
+pub const TROUBLED_SCHEDULES: Feature = Feature(2);
+/// The leader accepts claims from each node's built-in HTTP worker.
+pub const HTTP_WORKER: Feature = Feature(2);
+/// Calendar time can differ from log time, and schedules remember which times they ran.
+pub const CLOCK_CORRECTIONS: Feature = Feature(2);
+/// An execution that is parked at its concurrency key can take any free slot.
+pub const PARKED_GRANTS: Feature = Feature(2);
+/// A schedule stores how far it has caught up with missed times.
+pub const PACED_CATCH_UP: Feature = Feature(2);
+/// Open executions move to their schedule's new queue.
+pub const QUEUE_MOVES: Feature = Feature(2);
+/// An attempt records that its error was truncated.
+pub const TRUNCATED_ERRORS: Feature = Feature(2);
+/// Dead letters are grouped by their error.
+pub const DEAD_LETTER_GROUPS: Feature = Feature(2);
+/// Audit records are linked by hashes.
+pub const AUDIT_CHAIN: Feature = Feature(2);
+/// A schedule counts its outcomes by day.
+pub const DAILY_TALLIES: Feature = Feature(2);
+
+/// Chains, batches and runs on every host.
+pub const GROUPS: Feature = Feature(3);
+/// The output of jobs is stored.
+pub const JOB_LOGS: Feature = Feature(3);
+/// Executions can be indexed by label.
+pub const LABEL_INDEXES: Feature = Feature(3);
+/// Queues limit their dead letters, and count those that were removed.
+pub const DEAD_LETTER_LIMITS: Feature = Feature(3);
+/// A step of a bulk operation can have 250 items.
+pub const LARGE_OPERATION_STEPS: Feature = Feature(3);
+/// The audit record of a bulk operation includes its filter.
+pub const AUDITED_FILTERS: Feature = Feature(3);
+/// Any finished execution can be replayed with `force`.
+pub const FORCED_REPLAYS: Feature = Feature(3);
+/// An HTTP job waits for its backoff or for `Retry-After`, whichever is longer.
+pub const HTTP_RETRY_AFTER: Feature = Feature(3);
+/// An HTTP job has an idempotency key that is unique across clusters.
+pub const DELIVERY_IDS: Feature = Feature(3);
+/// The text of a notification is escaped for Slack.
+pub const ESCAPED_NOTIFICATIONS: Feature = Feature(3);
+/// Each tenant has a share of the cluster's limits.
+pub const TENANT_SHARES: Feature = Feature(3);
+/// An identity can have more sessions than a token can have derived tokens.
+pub const SINGLE_SIGN_ON: Feature = Feature(3);
+/// Draining a worker is recorded in the audit log.
+pub const AUDITED_DRAINS: Feature = Feature(3);
+/// Membership changes are recorded in the audit log.
+pub const AUDITED_MEMBERS: Feature = Feature(3);
+/// The cluster records its scheduled backups.
+pub const SCHEDULED_BACKUPS: Feature = Feature(3);
+/// Jobs at providers count towards their tenant's `schedules_max`.
+pub const MANAGED_QUOTAS: Feature = Feature(3);
+/// Providers report the runs of their jobs, and a job's last check is kept.
+pub const PROVIDER_HEALTH: Feature = Feature(3);
+/// Repairs pass the policies, and earlier operations of a resource are kept.
+pub const GOVERNED_REPAIRS: Feature = Feature(3);
+/// Plans and the audit log name the policies and rules behind each decision.
+pub const POLICY_EVIDENCE: Feature = Feature(3);
+/// A plan keeps its author and its rejection until it is applied or reopened.
+pub const LASTING_REJECTIONS: Feature = Feature(3);
+/// The versions of deleted resources are kept.
+pub const DELETED_VERSIONS: Feature = Feature(3);
+
+/// A chained schedule reads its parents' recorded runs, keeps its times through edits, and notifies of skips.
+pub const CHAIN_LOOKUPS: Feature = Feature(4);
+/// A retry includes unmet dependents, and follow-ups are submitted each time that a batch ends.
+pub const BATCH_REPEATS: Feature = Feature(4);
+/// A job outside a batch cannot stand in for a new member.
+pub const STRICT_MEMBERS: Feature = Feature(4);
+/// Batches that cannot create an execution are indexed.
+pub const BLOCKED_BATCHES: Feature = Feature(4);
+/// A run on every host outlasts its hosts' jobs, remembers their successes, and tells failed hosts from missed ones.
+pub const HOST_RUN_GUARANTEES: Feature = Feature(4);
+/// A host that is forgotten leaves an audit record.
+pub const AUDITED_HOST_EXPIRY: Feature = Feature(4);
+/// A completed schedule is kept for as long as it is managed.
+pub const LASTING_COMPLETION: Feature = Feature(4);
