@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admission::gates::subject_of;
+use crate::admission::gates::{is_limited, subject_of};
 use crate::admission::{Admission, Wake};
 use crate::lines::HeldBy;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
@@ -14,6 +14,14 @@ use punctual_base::width;
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::gates::{self, Gate, Subject};
 use punctual_state::resident::Resident;
+
+/// The gates that count the leases of a concurrency key.
+const OF_KEY: &[Gate] = &[
+    Gate::KeyLimit,
+    Gate::QueueKeyLimit,
+    Gate::KeyThrottle,
+    Gate::KeyRate,
+];
 
 /// A kind, or a key with its tenant.
 type Counted = (Option<TenantNo>, HeldBy);
@@ -25,8 +33,8 @@ struct Picks {
     lines: BTreeSet<(QueueNo, TenantNo)>,
 }
 
-/// Grants under way by kind and key, where apply would leave a refused one in its line. Without this, every waiting worker would be
-/// picked a whole batch for each free slot.
+/// Grants under way by kind and key, where a limit counts them. Without this, a claim would be filled with jobs that apply
+/// rejects, and come back short although other jobs are ready.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay(BTreeMap<Counted, Picks>);
 
@@ -48,7 +56,8 @@ impl UnderWay {
             .and_then(|_| resident.queues.get(&item.queue));
         let is_not_parked = queue
             .is_some_and(|row| row.spec.max_leased_per_key.is_some() || row.spec.ageing.is_some());
-        if is_not_parked || !resident.throttles.is_empty() {
+        let is_counted = is_not_parked || is_limited(resident, item.tenant, &item.hint);
+        if is_counted || !resident.throttles.is_empty() {
             for name in counted(item.tenant, &item.hint) {
                 self.0
                     .entry(name)
@@ -78,7 +87,7 @@ impl UnderWay {
             let picks = self.0.get_mut(&name)?;
             let asked = match name.1 {
                 HeldBy::Kind(_) => &[Gate::KindThrottle],
-                HeldBy::Key(_) => Gate::OF_SLOTS,
+                HeldBy::Key(_) => OF_KEY,
             };
             gates::first(
                 asked,

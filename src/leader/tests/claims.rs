@@ -10,6 +10,7 @@ use punctual_model::command::leases::{
     ExpireItem, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
 };
 use punctual_model::command::outcome::LostReason;
+use punctual_model::policy::RateLimit;
 use punctual_model::queue::QueueSpec;
 use punctual_model::retention::RetentionClass;
 use punctual_store::keys;
@@ -450,4 +451,35 @@ async fn a_sweep_that_was_cut_goes_on_to_the_longer_retentions() {
     let later = START.plus(Millis::days(10));
     let swept = crate::sweeps::check_retention(&cluster.replica(), later, Some(&cut));
     assert_eq!(swept.expect("readable").removed.values().sum::<u64>(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_is_filled_from_behind_a_limited_key() {
+    let rate = RateLimit {
+        count: 1,
+        per: Millis::hours(1),
+        burst: 1,
+    };
+    for (max_leased, rate) in [(Some(1), None), (None, Some(rate))] {
+        let cluster = Cluster::one(10).await;
+        let leader = cluster.leader().await;
+        let (tenant, key) = (TenantId::default_tenant(), "k".to_owned());
+        let limit = PutKey {
+            tenant,
+            key,
+            max_leased,
+            rate,
+        };
+        let mut keyed = template();
+        keyed.concurrency_key = Some("k".into());
+        let mut commands = vec![envelope(limit.into())];
+        commands.extend(vec![submission(&queue("work"), START, keyed); 8]);
+        leader.submit(commands).await.expect("an answer");
+        submit(&leader, "work", START, 20).await;
+        cluster.pass(100).await;
+        let claim = a_claim(&worker("w"), "work", 10, Millis::ZERO);
+        let claimed = leader.claim(claim).await.expect("an answer");
+        assert_eq!(claimed.leases.len(), 10);
+        cluster.check();
+    }
 }
