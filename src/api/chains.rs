@@ -1,22 +1,23 @@
-//! Checks and orders the parents of chained schedules.
-//!
-//! Callers: the actions that save schedules, plans, and the endpoint that shows a chain. The state machine rejects cycles.
+//! Checks and orders the parents of chained schedules. The state machine rejects cycles.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use crate::Api;
 use crate::access::Rights;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::RuleSpec;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::Compiled;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::Reader;
 use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
+use punctual_wire::{Span, Warning};
 
-/// The parents that a rule names, if any.
-pub fn parents_of(rule: &RuleSpec) -> &[ScheduleId] {
-    rule.parents().map_or(&[], |(parents, _)| parents)
-}
+/// Times of a first parent that are compared with another parent's before a warning is given.
+const TIMES_COMPARED: usize = 400;
 
 /// A schedule, unless it does not exist or the caller cannot access its queue.
 pub fn visible(
@@ -38,8 +39,8 @@ pub(crate) fn check_parents(
     is_coming: impl Fn(&ScheduleId) -> bool,
 ) -> Result<(), Error> {
     let mut issues = Issues::default();
-    let known = former.map(parents_of).unwrap_or_default();
-    for (i, parent) in parents_of(rule).iter().enumerate() {
+    let known = former.map(RuleSpec::parent_ids).unwrap_or_default();
+    for (i, parent) in rule.parent_ids().iter().enumerate() {
         let is_valid = known.contains(parent)
             || match reader.schedule(tenant, parent)? {
                 Some((row, _)) => rights.reaches_work_in(reader, row.queue),
@@ -59,6 +60,78 @@ pub fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
     );
     let list = At::Root.key("after_schedules");
     issues.add(&list.index(index), "schedule_not_found", detail);
+}
+
+/// The rule that gives a stored schedule its times, unless the caller cannot access the schedule. The caller must not hold the
+/// state.
+pub fn times_of(
+    api: &Api,
+    rights: &Rights,
+    tenant: &TenantId,
+    id: &ScheduleId,
+) -> Option<Compiled> {
+    let reader = api.replica.read();
+    let no = *reader.tenant_numbers.get(tenant)?;
+    visible(&reader, rights, no, id).ok()??;
+    let (source, status) = reader.time_source(no, id).ok()??;
+    let almanac = Arc::clone(&reader.almanac);
+    drop(reader);
+    api.compiler
+        .stored(&almanac, tenant, &source, status.basis)
+        .ok()
+}
+
+/// A warning if the parents in `rule` share no upcoming time, so that every run would be skipped. `times` gives the rule of a
+/// parent, if it is known.
+pub fn never_meets(
+    rule: &RuleSpec,
+    now: Timestamp,
+    times: impl Fn(&ScheduleId) -> Option<Compiled>,
+) -> Option<Warning> {
+    let [first, others @ ..] = rule.parent_ids() else {
+        return None;
+    };
+    if others.is_empty() || rule.includes_upstream() {
+        return None;
+    }
+    let (own, window) = (times(first)?, rule.parent_window(1));
+    let is_apart =
+        |other: &&ScheduleId| times(other).is_some_and(|other| !meet(&own, &other, window, now));
+    let other = others.iter().find(is_apart)?;
+    let (near, fix) = match rule.parents_within() {
+        Some(window) => (
+            format!("within {} of each other", Span::from(window)),
+            "raise",
+        ),
+        None => ("in common".to_owned(), "set"),
+    };
+    Some(Warning {
+        code: "parents_never_meet".to_owned(),
+        detail: format!(
+            "the parents {first} and {other} have no upcoming times {near}, so the schedule would never run; give them the \
+             same times, or {fix} parents_within"
+        ),
+    })
+}
+
+/// Whether `other` has a time within `window` of an upcoming time of `first`, or that cannot be known.
+fn meet(first: &Compiled, other: &Compiled, window: Millis, now: Timestamp) -> bool {
+    if first.after_end().or(other.after_end()).is_some() {
+        return window > Millis::ZERO;
+    }
+    let earliest = |at: Timestamp| at.minus(window).minus(Millis(1));
+    let mut after = now;
+    for _ in 0..TIMES_COMPARED {
+        let Some(own) = first.next(after) else {
+            return after == now;
+        };
+        match other.next(earliest(own.nominal)) {
+            Some(near) if near.nominal <= own.nominal.plus(window) => return true,
+            Some(near) => after = earliest(near.nominal),
+            None => break,
+        }
+    }
+    false
 }
 
 /// The length of the longest path of parents above each key of `parents`. Parents that are not keys are ignored, and keys in

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::actions::schedules::upcoming;
 use crate::call::Call;
+use crate::chains;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
 use crate::{Api, leases as lease};
@@ -333,6 +334,9 @@ pub fn read_schedule_of(
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
         told.warnings.extend(warnings);
+        let times = |parent: &ScheduleId| chains::times_of(api, &call.rights, tenant, parent);
+        told.warnings
+            .extend(chains::never_meets(&row.spec.rule, now.shown(), times));
     }
     shown.incarnation = call
         .told(Revision::new(row.incarnation, 0))

@@ -226,6 +226,8 @@ bounds! {
     FOLLOWED_SCHEDULES: 0 ..= 100_000 "items", "Number of schedules in the cluster that are a parent of another schedule (`after_schedules`).";
     CHAIN_WAIT_MS: 0 ..= 2_592_000_000 "ms", "How long a schedule waits for a parent's run to begin, or for a failed parent to be replayed.";
     PARENT_RESULTS_BYTES: 0 ..= 262_144 "bytes", "Total size of the parents' results that a worker receives with a job. Results that do not fit are marked `truncated`.";
+    PARENTS_WITHIN_MS: 1 ..= 604_800_000 "ms", "How far the run of a parent may lie from its child's scheduled time (`parents_within`).";
+    CHAIN_REACH: 0 ..= 200 "items", "Schedules that a backfill of a chain runs, and that `include_upstream` looks at.";
     CHAIN_SHOWN: 0 ..= 200 "items", "Schedules shown in one chain.";
     OPEN_BATCHES: 0 ..= 100_000 "items", "Batches of one tenant that have not ended.";
     BATCH_MEMBERS: 0 ..= 100_000_000 "items", "Members of one batch.";
@@ -401,6 +403,7 @@ fields! {
         key_slots: KEY_SLOTS,
         pause_after_failures: PAUSE_AFTER_FAILURES,
         after_schedules: PARENTS,
+        parents_within: PARENTS_WITHIN_MS,
         max_parallel: HOSTS_AT_ONCE,
         max_failures: HOST_FAILURES,
     }

@@ -70,9 +70,45 @@ impl RuleSpec {
     #[must_use]
     pub fn parents(&self) -> Option<(&[ScheduleId], RunIf)> {
         match &self.when {
-            When::After { schedules, run_if } => Some((schedules, *run_if)),
+            When::After {
+                schedules, run_if, ..
+            } => Some((schedules, *run_if)),
             _ => None,
         }
+    }
+
+    /// The schedules that it follows; empty for a rule with its own times.
+    #[must_use]
+    pub fn parent_ids(&self) -> &[ScheduleId] {
+        self.parents().map_or(&[], |(parents, _)| parents)
+    }
+
+    /// Its option `within`, if it follows other schedules.
+    #[must_use]
+    pub const fn parents_within(&self) -> Option<Millis> {
+        match self.when {
+            When::After { within, .. } => within,
+            _ => None,
+        }
+    }
+
+    /// How far the times of the parent at `position` may lie from the schedule's own. The first parent defines those times.
+    #[must_use]
+    pub fn parent_window(&self, position: usize) -> Millis {
+        let within = self.parents_within().filter(|_| position > 0);
+        within.unwrap_or_default()
+    }
+
+    /// Whether its `run_if` also counts the runs above its parents.
+    #[must_use]
+    pub const fn includes_upstream(&self) -> bool {
+        matches!(
+            self.when,
+            When::After {
+                include_upstream: true,
+                ..
+            }
+        )
     }
 
     /// Whether zone data may move its times. A cron prefix or a `TZID` names a zone too.
@@ -140,7 +176,24 @@ pub enum When {
         schedules: Vec<ScheduleId>,
         /// How their runs must end.
         run_if: RunIf,
+        /// Each parent but the first contributes its latest run within this time before or after the nominal time.
+        within: Option<Millis>,
+        /// `run_if` also counts the runs above the parents, and a skipped parent does not prevent the run.
+        include_upstream: bool,
     },
+}
+
+impl When {
+    /// After `schedules`, without options.
+    #[must_use]
+    pub const fn after(schedules: Vec<ScheduleId>, run_if: RunIf) -> Self {
+        Self::After {
+            schedules,
+            run_if,
+            within: None,
+            include_upstream: false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -251,7 +251,9 @@ fn build(
             Err(one(instant::outside_horizon("/at")))
         }
         When::At(at) => keep(Kind::At(at.millis())),
-        When::After { schedules, run_if } => keep(Kind::After(after(schedules, *run_if).into())),
+        When::After {
+            schedules, run_if, ..
+        } => keep(Kind::After(after(schedules, *run_if).into())),
         When::Cron(text) => {
             let expr = parse::parse(text, spec.dialect, seed)?;
             let prefixed = expr

@@ -80,7 +80,7 @@ pub(super) struct Watched {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A follow-up is a job kind, or a whole job as JSON. Each follow-up is submitted at most once.
+A follow-up is a job kind, or a whole job as JSON. It is submitted once each time the batch ends.
 
 Examples:
   batch=$(punctual batch create --queue images --on-success publish --on-failure '{\"kind\": \"alert\", \"queue\": \"ops\"}')

@@ -197,6 +197,10 @@ pub(super) struct Range {
     /// Run only the times that have not succeeded and are not still open.
     #[arg(long)]
     skip_succeeded: bool,
+    /// Also run the schedules that follow this one, each after its parents. Any parent without a successful run for that
+    /// time runs first.
+    #[arg(long)]
+    chain: bool,
     #[command(flatten)]
     care: Care,
 }
@@ -257,6 +261,7 @@ pub(super) async fn backfill(
         from: range.from,
         to: range.to,
         overlap: range.overlap,
+        chain: range.chain.then_some(true),
         reason: care.reason,
         rate: care.rate,
         ramp: care.ramp,

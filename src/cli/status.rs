@@ -60,6 +60,8 @@ fn last_backup(backup: &BackupStatus) -> String {
 fn way(concern: &Concern, own: &str) -> String {
     let words = match concern.object {
         ConcernObject::Cluster if concern.condition == "channel" => "channel get",
+        ConcernObject::Cluster if concern.condition == "blocked" => "batch get",
+        ConcernObject::Cluster if concern.condition == "host" => return "worker list".to_owned(),
         ConcernObject::Cluster => return "cluster status".to_owned(),
         ConcernObject::DeadLetters => "execution list --group",
         ConcernObject::Schedule => "schedule get",

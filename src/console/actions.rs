@@ -90,6 +90,8 @@ pub(crate) enum Kind {
     Pairs(&'static str),
     /// Values separated by commas.
     List,
+    /// True, false, or nothing.
+    Boolean,
     /// One of these words, or nothing.
     Choice(&'static [&'static str]),
 }
@@ -272,6 +274,12 @@ const ACTIONS: &[Action] = &[
                     "To",
                     "End of the range (exclusive), which must be in the past.",
                     Kind::Text,
+                ),
+                field(
+                    "/chain",
+                    "Whole chain",
+                    "If true, also run the schedules that follow this one, and any parent that has not succeeded for that time.",
+                    Kind::Boolean,
                 ),
                 RATE,
                 CANARY,

@@ -76,6 +76,7 @@ impl Input {
     fn choices(&self) -> &'static [&'static str] {
         match self.field.kind {
             Kind::Choice(words) => words,
+            Kind::Boolean => &["true", "false"],
             _ => &[],
         }
     }

@@ -98,7 +98,7 @@ impl Field {
                 .map_err(|error| error.to_string());
         }
         let is_number = self.kind == Kind::Number && text.parse::<f64>().is_ok();
-        if is_number || self.kind == Kind::Json {
+        if is_number || matches!(self.kind, Kind::Json | Kind::Boolean) {
             return serde_json::from_str(text)
                 .map_err(|error| format!("This is not valid JSON: {error}."));
         }

@@ -7,12 +7,18 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::native;
-use punctual_api::chains::{depths, note_missing};
-use punctual_model::control::{DesiredState, PlannedChange, ResourceKind, ResourceName};
+use punctual_api::Api;
+use punctual_api::access::Rights;
+use punctual_api::chains::{depths, never_meets, note_missing, times_of};
+use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_base::limits::CHAIN_REACH;
+use punctual_base::rule::When;
+use punctual_model::control::{DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName};
 use punctual_state::desired::plan::Request;
 use punctual_state::reader::Reader;
 use punctual_validate::issues::Issues;
 use punctual_validate::problem::Error;
+use punctual_wire::{Manifest, Warning};
 
 /// The parents that a manifest names; `None` unless it is a native schedule's.
 fn parents(name: &ResourceName, state: Option<&DesiredState>) -> Option<Vec<ResourceName>> {
@@ -63,4 +69,62 @@ pub(super) fn order(request: &Request, changes: &mut [PlannedChange]) {
     for written in changes.chunk_by_mut(|a, b| is_written(a) && is_written(b)) {
         written.sort_by_key(|change| depths.get(&change.name).copied().unwrap_or_default());
     }
+}
+
+/// Warnings about the chained schedules in `manifests` whose parents share no upcoming time.
+pub(crate) fn warnings(
+    api: &Api,
+    rights: &Rights,
+    manifests: &[Manifest],
+) -> Result<Vec<Warning>, Error> {
+    let checker = native::checker(api, api.leader.now())?;
+    let is_native = |manifest: &&Manifest| {
+        manifest
+            .provider
+            .as_deref()
+            .is_none_or(|name| name == NATIVE)
+    };
+    let specs: BTreeMap<ResourceName, &str> = manifests
+        .iter()
+        .filter(is_native)
+        .filter_map(|manifest| {
+            let (kind, name) = manifest.resource()?;
+            (kind == ResourceKind::Schedule)
+                .then(|| (ResourceName::new(kind, name), manifest.spec.text()))
+        })
+        .collect();
+    let times = |tenant: &TenantId, parent: &ScheduleId| {
+        let mut id = parent.clone();
+        for _ in 0..CHAIN_REACH.max {
+            let name = ResourceName::new(ResourceKind::Schedule, format!("{tenant}/{id}"));
+            let Some(spec) = specs.get(&name) else { break };
+            let wanted = checker.definition(&name, spec).ok()?;
+            match wanted.spec.rule.parent_ids().first() {
+                Some(first) => id = first.clone(),
+                // Without an anchor, an interval keeps the stored one, or gets one only when it is applied.
+                None if matches!(wanted.spec.rule.when, When::Every { .. })
+                    && !spec.contains("\"anchor\"") =>
+                {
+                    break;
+                }
+                None => return Some(wanted.compiled),
+            }
+        }
+        times_of(api, rights, tenant, &id)
+    };
+    let children = specs
+        .iter()
+        .filter(|(_, spec)| spec.contains("\"after_schedules\""));
+    let warning = |(name, spec): (&ResourceName, &&str)| {
+        let ((tenant, _), child) = (name.schedule()?, checker.definition(name, spec).ok()?);
+        let mut warning = never_meets(&child.spec.rule, checker.now.shown(), |id| {
+            times(&tenant, id)
+        })?;
+        warning.detail = format!("{}: {}", name.name, warning.detail);
+        Some(warning)
+    };
+    Ok(children
+        .take(CHAIN_REACH.longest())
+        .filter_map(warning)
+        .collect())
 }

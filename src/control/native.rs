@@ -19,7 +19,8 @@ use punctual_model::command::admin::{PutQueue, PutTenant};
 use punctual_model::command::control::{ObjectWrite, PlanItem};
 use punctual_model::command::schedules::{PauseSchedule, PutCalendar, PutSchedule, ResumeSchedule};
 use punctual_model::control::{
-    ChangeAction, PlannedChange, PolicyStatus, PolicyVersion, ResourceKind, ResourceName,
+    ChangeAction, DesiredState, PlannedChange, PolicyStatus, PolicyVersion, ResourceKind,
+    ResourceName,
 };
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::Reader;
@@ -29,6 +30,7 @@ use punctual_validate::convert::queue::{queue_spec, queue_spec_out, tenant_spec,
 use punctual_validate::convert::schedule::spec_out;
 use punctual_validate::issues::At;
 use punctual_validate::problem::Error;
+use punctual_wire::Instant;
 
 pub(super) fn schedule(
     reader: &Reader<'_>,
@@ -224,10 +226,9 @@ fn schedule_writes(
     });
     let mut put = None;
     // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
-    if change
-        .before
-        .as_ref()
-        .is_none_or(|before| moves_here || before.spec != after.spec)
+    let before = change.before.as_ref();
+    if before.is_none_or(|before| moves_here || before.spec != after.spec)
+        && !(present.is_none() && has_had_its_runs(&api.state(call), &change.name, after)?)
     {
         let wanted = Put {
             tenant,
@@ -247,6 +248,29 @@ fn schedule_writes(
     let resume = resumption(api, call, change, present, put.as_ref())?;
     let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
     Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
+}
+
+/// Whether a managed schedule that no longer exists had completed with the rule that it is to get. Creating it again would
+/// repeat its runs.
+///
+/// Only completion and a forced deletion remove a managed schedule, and the deletion leaves a mark of drift.
+fn has_had_its_runs(
+    reader: &Reader<'_>,
+    name: &ResourceName,
+    wanted: &DesiredState,
+) -> Result<bool, Error> {
+    let row = reader.registry().resource(name)?;
+    let Some(row) = row.filter(|row| row.desired.foreign.is_none()) else {
+        return Ok(false);
+    };
+    let rule = |spec: &str| whole(spec).map(|schedule| schedule.rule);
+    let (former, wanted) = (rule(&row.desired.spec)?, rule(&wanted.spec)?);
+    let deleted_at = row.drift.map(|drift| drift.at.shown());
+    let at = former.at.as_ref().and_then(|at| at.parse::<Instant>().ok());
+    Ok(match at {
+        Some(at) => former.at == wanted.at && deleted_at.is_none_or(|deleted| deleted >= at.0),
+        None => former == wanted && deleted_at.is_none(),
+    })
 }
 
 /// Ends the pause of a hold.

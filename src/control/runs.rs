@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::native;
 use super::reporting::cut;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
 use punctual_calendar::Compiled;
 use punctual_manifest::Checker;
 use punctual_model::control::{ResourceKind, ResourceSpec};
@@ -140,8 +141,15 @@ fn holds_move(
     };
     // A dead letter at the end of the soak undoes the move, which a wait would prevent.
     let is_undone = status.dead_lettered > 0 && row.step() == Some(StepKind::Soak);
-    let was_due = !status.open.is_empty() || status.expired + status.dead_lettered > 0;
-    Ok(status.succeeded == 0 && was_due && !is_undone)
+    let manual = status.recent.iter().filter(|run| run.nominal_at.is_none());
+    let manual = manual.filter(|run| run.state == ExecutionState::Succeeded);
+    let has_succeeded = status.succeeded > width::to_u64(manual.count());
+    // A time that was skipped was due too. A pause records its skips only when it ends.
+    let skipped_until = status.last_skip.as_ref().map(|last| last.record.to);
+    let was_due = status.created_count > 0
+        || skipped_until > row.operation.cut_at
+        || matches!(status.state, ScheduleState::Paused(_));
+    Ok(was_due && !has_succeeded && !is_undone)
 }
 
 /// Why a job that matches its manifest is not healthy.

@@ -3,6 +3,8 @@
 //! Invariant: it reads what is in memory, and a bounded number of rows, whatever the cluster holds. Managed resources are
 //! counted as for metrics.
 
+mod groups;
+
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -65,6 +67,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             look.queues()?,
             look.operations(),
             super::channels::concerns(api, &call.rights),
+            groups::blocked_batches(api, &call.rights)?,
+            groups::shared_host_names(api, &call.rights, look.now),
         ]
         .concat();
         let mut answer = wire::Overview::default();

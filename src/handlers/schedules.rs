@@ -2,6 +2,7 @@
 //! trigger, delete), [`read`].
 
 mod act;
+mod backfill;
 mod chain;
 mod read;
 mod write;
@@ -178,7 +179,7 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
-            handler!(act::backfill),
+            handler!(backfill::start),
             "Starts a backfill operation that runs the occurrences of a past time range.",
         )
         .adds_work()

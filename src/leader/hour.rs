@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::command::outcome::Effect;
+use punctual_model::command::outcome::{Effect, GroupEvent};
 use punctual_model::execution::ExecutionState;
 
 const MINUTES: i64 = 60;
@@ -100,7 +100,8 @@ impl Hour {
                     ExecutionState::Cancelled => {}
                     _ => minute.failed += 1,
                 },
-                Effect::NoteSkipped { count, .. } => {
+                Effect::NoteSkipped { count, .. }
+                | Effect::NoteGroup(GroupEvent::ParentSkips(count)) => {
                     minute.skipped = minute.skipped.saturating_add(*count)
                 }
                 _ => {}

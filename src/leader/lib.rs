@@ -19,6 +19,7 @@
 )]
 
 pub mod admission;
+mod chain_backfill;
 pub mod claims;
 pub mod clock;
 pub mod compiler;

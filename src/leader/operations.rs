@@ -8,17 +8,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::chain_backfill::Chains;
 use crate::rules::Rules;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{TenantId, TenantNo};
+use punctual_base::feature;
+use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::{self, CatchUp};
+use punctual_model::chain::BackfillOptions;
 use punctual_model::command::Expect;
 use punctual_model::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use punctual_model::command::operations::{
-    BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule, items_max,
+    BackfillChain, BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule,
+    items_max,
 };
 use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use punctual_model::execution::ExecutionState;
@@ -433,12 +437,15 @@ impl<'a> Making<'a> {
         if runs_alone && self.row.waits_for.is_some() && !status.open.is_empty() {
             return Ok(None);
         }
-        let Some(rule) = self.rule(&schedule, &status) else {
-            return Ok(None);
-        };
         let after = match self.row.cursor.as_slice().try_into() {
             Ok(cursor) => Timestamp::from_millis(i64::from_be_bytes(cursor)),
             Err(_) => range.from.minus(Millis(1)),
+        };
+        if range.chain {
+            return self.backfill_chain(range, &schedule.id, after).map(Some);
+        }
+        let Some(rule) = self.rule(&schedule, &status) else {
+            return Ok(None);
         };
         let most = if runs_alone { 1 } else { self.batch() };
         let window = if range.skip_succeeded {
@@ -463,6 +470,11 @@ impl<'a> Making<'a> {
         };
         let reached = reached.filter(|at| times_of(&rule, range, **at).next().is_some());
         let next = reached.map(|at| at.millis().to_be_bytes().to_vec());
+        let knows_hosts = self
+            .replica
+            .resident()
+            .cluster
+            .has(feature::HOST_RUN_GUARANTEES);
         let items = wanted.into_iter().map(|nominal_at| {
             OperationItem::Backfill(BackfillOccurrence {
                 tenant: self.tenant.clone(),
@@ -470,8 +482,40 @@ impl<'a> Making<'a> {
                 incarnation: schedule.incarnation,
                 nominal_at,
                 overlap: range.overlap,
+                skip_succeeded: range.skip_succeeded && knows_hosts,
             })
         });
         Ok(Some(self.step(items.collect(), next)))
+    }
+
+    /// The first time after `after`, with the runs that the chain needs for it.
+    fn backfill_chain(
+        &self,
+        range: BackfillRange,
+        id: &ScheduleId,
+        after: Timestamp,
+    ) -> Result<StepOperation, Fault> {
+        let chains = Chains {
+            replica: self.replica,
+            rules: self.rules,
+            tenant: (self.row.tenant, &self.tenant),
+            now: self.replica.resident().cluster.corrections.shown(self.now),
+        };
+        let rule = chains.rule(id)?;
+        let mut times = rule.iter().flat_map(|rule| times_of(rule, range, after));
+        let Some(nominal_at) = times.next() else {
+            return Ok(self.step(Vec::new(), None));
+        };
+        let item = OperationItem::BackfillChain(BackfillChain {
+            tenant: self.tenant.clone(),
+            nominal_at,
+            options: BackfillOptions {
+                overlap: range.overlap,
+                skip_succeeded: range.skip_succeeded,
+            },
+            runs: chains.runs((id.clone(), nominal_at), range.skip_succeeded)?,
+        });
+        let next = times.next().map(|_| item.place());
+        Ok(self.step(vec![item], next))
     }
 }

@@ -8,6 +8,7 @@
 //!    to an absent row, which counts as absent too.
 
 pub mod dead_letters;
+pub mod hosts;
 pub mod logs;
 
 use std::collections::BTreeMap;

@@ -41,6 +41,8 @@ pub struct Links {
     pub parents: Vec<ParentRun>,
     /// The manually triggered execution that started its chain.
     pub started_by: Option<ExecutionId>,
+    /// For a host's job: the log time until which a pause or limit held it back. Its `timeouts.start` counts from there.
+    pub held_until: Option<Timestamp>,
 }
 
 impl Links {
@@ -235,9 +237,19 @@ pub struct JobBatch {
     /// Its entry in the due index, at [`JobBatch::next_step`].
     pub due_key: Option<DueKey>,
     pub labels: Labels,
+    /// Log time at which it became `blocked`. While this is set, it is in the index of blocked batches.
+    pub blocked_since: Option<Timestamp>,
+    /// Log time until which it outlives [`KEEP`], because a replay of its run needs to know which hosts succeeded.
+    pub kept_until: Option<Timestamp>,
 }
 
 impl JobBatch {
+    /// Log time at which it may be removed; `None` until it has ended.
+    #[must_use]
+    pub fn removal_at(&self) -> Option<Timestamp> {
+        Some(self.ended_at?.plus(KEEP)).max(self.kept_until)
+    }
+
     /// Its state now.
     #[must_use]
     pub fn state(&self) -> BatchState {
@@ -289,7 +301,7 @@ impl JobBatch {
         let waits = self.is_at(BatchTask::StartHosts) && self.is_full() && !self.is_stopped();
         match (&self.task, self.ended_at) {
             (Some(_), _) => (!waits).then_some(self.created_at),
-            (None, Some(at)) => Some(at.plus(KEEP)),
+            (None, Some(_)) => self.removal_at(),
             (None, None) if self.state() == BatchState::Open => Some(self.expires_at),
             (None, None) => (self.counts.unfinished() == 0).then_some(self.created_at),
         }

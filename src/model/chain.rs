@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
+use crate::policy::Overlap;
+use crate::schedule::Schedule;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 
@@ -72,7 +74,8 @@ pub enum ParentState {
     Ended(ExecutionId, ExecutionState),
     /// It was skipped because of its own parents, and a replay can still make it run.
     Blocked,
-    /// It skipped this many nominal times for good, from the run's time to this one.
+    /// It skipped this many nominal times for good, from the run's time to this one. A count of 0 means that the
+    /// number is unknown.
     Skipped(Timestamp, u64),
 }
 
@@ -98,9 +101,55 @@ pub struct Join {
     pub skipped_at: Option<Timestamp>,
     /// Its entry in the due index. A stored row always has one.
     pub due_key: Option<DueKey>,
+    /// The run is one of the schedule's own, so it must get an outcome even if an edit replaces the first parent.
+    pub is_inherited: bool,
+    /// After its next step, it wakes the schedule's next join up to this nominal time.
+    pub wakes_until: Option<Timestamp>,
+    /// Set if a backfill opened it.
+    pub backfill: Option<BackfillOptions>,
+    /// The first parent's [`ParentState::Skipped`] that arrived while a backfill used the join. The next step records it.
+    pub deferred_skip: Option<ParentState>,
+    /// It is skipped, and no parent has reported since. Its timer then only ends it.
+    pub is_dormant: bool,
+    /// The schedule ran although its first parent had not. The row stays as if it were skipped, so that a revival of that parent
+    /// opens no second join.
+    pub has_run: bool,
+}
+
+/// How a backfill runs one scheduled time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillOptions {
+    /// Instead of the schedule's own policy.
+    pub overlap: Option<Overlap>,
+    /// A run on every host leaves out the hosts that have succeeded.
+    pub skip_succeeded: bool,
 }
 
 impl Join {
+    /// A join that knows nothing of the schedule's parents yet.
+    #[must_use]
+    pub fn new(schedule: &Schedule, run: ChainRun, now: Timestamp) -> Self {
+        let parents = schedule.spec.rule.parent_ids().iter();
+        Self {
+            tenant: schedule.tenant,
+            schedule: schedule.id.clone(),
+            incarnation: schedule.incarnation,
+            run,
+            parents: parents
+                .map(|id| (id.clone(), ParentState::Awaited))
+                .collect(),
+            created_at: now,
+            skipped_at: None,
+            due_key: None,
+            is_inherited: false,
+            wakes_until: None,
+            backfill: None,
+            deferred_skip: None,
+            is_dormant: false,
+            has_run: false,
+        }
+    }
+
     /// The parents that have not ended.
     pub fn awaited(&self) -> impl Iterator<Item = &(ScheduleId, ParentState)> {
         let parents = self.parents.iter();

@@ -232,15 +232,20 @@ impl Execution {
     /// Log time at which it ends if it is still ready: `timeouts.start` before the first lease, else `timeouts.total`.
     #[must_use]
     pub fn ready_deadline(&self) -> Option<Timestamp> {
+        let held_until = self.links.as_ref().and_then(|links| links.held_until);
+        let start_after = |since: Timestamp| {
+            let timeout = self.template.timeouts.start?;
+            Some(
+                held_until
+                    .map_or(since, |until| until.max(since))
+                    .plus(timeout),
+            )
+        };
         match self.started_at {
-            None => self.template.timeouts.start.map(|d| self.due_at.plus(d)),
+            None => start_after(self.due_at),
             // No other worker can retry it, so a host that dies during an attempt must not hold up its run.
             Some(_) if self.host().is_some() => {
-                let start = self
-                    .template
-                    .timeouts
-                    .start
-                    .map(|d| self.state_since.plus(d));
+                let start = start_after(self.state_since);
                 start.into_iter().chain(self.total_deadline()).min()
             }
             Some(_) => self.total_deadline(),

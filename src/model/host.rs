@@ -98,6 +98,12 @@ impl Host {
         (!self.workers.is_empty()).then_some(self)
     }
 
+    /// Whether all its workers are forgotten at `now`.
+    #[must_use]
+    pub fn is_forgotten(&self, now: Timestamp) -> bool {
+        self.last_seen_at().plus(FORGET_AFTER) <= now
+    }
+
     /// Log time of the latest report, which can be a minute behind the latest request of its workers.
     #[must_use]
     pub fn last_seen_at(&self) -> Timestamp {
@@ -112,6 +118,8 @@ impl Host {
 }
 
 /// Records workers that the leader has seen. The outcome is `Processed`, with the number recorded.
+///
+/// Without workers, it deletes the rows of the hosts that are forgotten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteHosts {
     /// The tenant that they serve; `None`: all tenants.

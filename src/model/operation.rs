@@ -61,6 +61,8 @@ pub struct BackfillRange {
     pub overlap: Option<Overlap>,
     /// Leave out the times that have a successful or an open execution.
     pub skip_succeeded: bool,
+    /// Also run the schedule's descendants, and the parents that any of them lacks.
+    pub chain: bool,
 }
 
 /// What an update gives each schedule; `None`: that stays. Nothing here moves an occurrence, so apply needs no plan for it.
@@ -111,6 +113,7 @@ impl OperationSpec {
             None => name.clone(),
         };
         let skips = self.range.is_some_and(|range| range.skip_succeeded);
+        let is_chain = self.range.is_some_and(|range| range.chain);
         let parts = [
             ("state", (!states.is_empty()).then(|| states.join(","))),
             (
@@ -127,6 +130,7 @@ impl OperationSpec {
             ("from", self.range.map(|range| range.from.to_string())),
             ("to", self.range.map(|range| range.to.to_string())),
             ("skip_succeeded", skips.then(|| "true".to_owned())),
+            ("chain", is_chain.then(|| "true".to_owned())),
         ];
         let mut line = self.action.as_str().to_owned();
         for (name, value) in parts {

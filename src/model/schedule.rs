@@ -220,6 +220,8 @@ pub struct ScheduleStatus {
     pub basis: Revision,
     /// Nominal times that did not run because of its parents. They are not in `skipped`.
     pub parent_skips: u64,
+    /// The latest nominal time that it ran or skipped as a chained schedule. Earlier ones can still be undecided.
+    pub decided_until: Option<Timestamp>,
 }
 
 /// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
@@ -327,6 +329,7 @@ impl ScheduleStatus {
             ran: Vec::new(),
             basis: Revision::new(0, 0),
             parent_skips: 0,
+            decided_until: None,
         }
     }
 }

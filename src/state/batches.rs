@@ -5,6 +5,7 @@
 //! 2. A member's end only counts. Whatever follows from the counts happens in a [`step`], through the due index.
 //! 3. Creating or ending a member rewrites the batch's row, so no copy of it may be held over such a call.
 
+pub(crate) mod host_deadlines;
 pub(crate) mod host_runs;
 mod steps;
 
@@ -18,7 +19,8 @@ use crate::quotas;
 use crate::resident::{Resident, read};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
-use punctual_base::ids::TenantNo;
+use punctual_base::feature;
+use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::limits::{BATCH_MEMBERS, OPEN_BATCHES};
 use punctual_model::batch::{
     AddToBatch, BatchAction, BatchId, BatchState, BatchTask, Counts, CreateBatch, FollowUps,
@@ -43,8 +45,17 @@ pub(crate) fn find(
     Ok(found.filter(|batch| !batch.is_at(BatchTask::Remove)))
 }
 
-/// Writes a batch, with the due entry that it calls for.
+/// Writes a batch, with the index entries that it calls for.
 fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
+    let is_blocked = batch.blocked.is_some() && context.has(feature::BLOCKED_BATCHES);
+    if is_blocked != batch.blocked_since.is_some() {
+        let key = keys::blocked_batch(batch.tenant, &batch.id);
+        match is_blocked {
+            true => context.txn.put(Family::Live, key, Vec::new()),
+            false => context.delete(Family::Live, key),
+        }
+        batch.blocked_since = is_blocked.then_some(context.now);
+    }
     let at = batch.next_step();
     let owner = (batch.tenant, DueKind::Batch, batch.id.as_str());
     context.rearm(owner, &mut batch.due_key, at);
@@ -117,6 +128,36 @@ pub(crate) fn admit(
     Ok(room.map(|()| links_of(member)))
 }
 
+/// Rejects an existing execution as the answer to a new member, unless it is in the batch. The batch would not wait for it.
+///
+/// # Errors
+/// A [`Fault`] of the store.
+pub(crate) fn check_stand_in(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    add: Option<&AddToBatch>,
+    holder: &ExecutionId,
+) -> Result<Result<(), Refusal>, Fault> {
+    let Some(add) = add.filter(|_| context.has(feature::STRICT_MEMBERS)) else {
+        return Ok(Ok(()));
+    };
+    let found = match context.get(Family::Live, &keys::execution(tenant, holder))? {
+        None => context
+            .final_execution(tenant, holder)?
+            .map(|(_, _, done)| done.execution),
+        open => open,
+    };
+    let membership = found.as_ref().and_then(Execution::membership);
+    Ok(
+        match membership.is_some_and(|member| member.batch == add.batch) {
+            true => Ok(()),
+            false => Err(Refusal::NotAMember {
+                holder: holder.clone(),
+            }),
+        },
+    )
+}
+
 fn links_of(member: Membership) -> Box<Links> {
     Box::new(Links {
         member: Some(member),
@@ -140,7 +181,13 @@ fn expire(context: &Context<'_>, batch: &mut JobBatch) {
     }
 }
 
+/// Lets a batch end once more, with its follow-ups.
 fn reopen(context: &mut Context<'_>, batch: &mut JobBatch) {
+    if context.has(feature::BATCH_REPEATS) {
+        for (_, submitted) in &mut batch.follow_ups {
+            *submitted = None;
+        }
+    }
     if batch.ended_at.take().is_some() {
         context.usage_mut(batch.tenant).batches += 1;
     }
@@ -209,7 +256,13 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
             member.end = Some(ExecutionState::Succeeded);
         }
     }
+    let was_stopped = batch.is_stopped();
     put_member(context, &mut batch, Some(&former), &member)?;
+    let stops = !was_stopped && batch.is_stopped() && batch.cancel.is_none();
+    if stops && context.has(feature::HOST_RUN_GUARANTEES) {
+        // From the first host again, because some have an execution that has not started.
+        batch.task = Some((BatchTask::StartHosts, None));
+    }
     // Its end may have made room.
     batch.blocked = None;
     store(context, batch)
@@ -256,6 +309,8 @@ impl Apply for CreateBatch {
             blocked: None,
             due_key: None,
             labels: self.labels.clone(),
+            blocked_since: None,
+            kept_until: None,
         };
         context.usage_mut(tenant).batches += 1;
         store(context, batch)?;
@@ -295,7 +350,7 @@ impl Apply for SteerBatch {
             (BatchAction::Retry, None) if batch.hosts.is_some() => {
                 return host_runs::retry(context, &batch);
             }
-            (BatchAction::Retry, None) if batch.counts.failed() == 0 => {
+            (BatchAction::Retry, None) if !steps::may_retry_any(context, &batch)? => {
                 return outcome(Written::Unchanged);
             }
             (BatchAction::Retry, None) => {

@@ -4,6 +4,7 @@
 //! word; a request that is on record is not made again; a final execution stays as it is.
 
 use crate::apply::{Apply, Verdict};
+use crate::batches::host_runs;
 use crate::checks;
 use crate::context::Context;
 use crate::finishing::{self, Final};
@@ -61,7 +62,13 @@ pub(super) fn stop(
         .lease(execution.tenant, &execution.id)
         .is_some();
     match (is_leased, mode) {
-        (false, _) => withdraw(context, execution),
+        (false, _) => {
+            record(context, &mut execution);
+            match host_runs::stop(context, &execution, mode)? {
+                true => Ok(CancelDid::Requested),
+                false => withdraw(context, execution),
+            }
+        }
         (true, CancelMode::Request) => {
             record(context, &mut execution);
             ask(context, &execution)

@@ -1,13 +1,19 @@
 //! Schedules that run after other schedules: what a parent's runs report to the joins of its followers.
 //!
-//! Callers: `executions` ([`note_start`]), `finishing` ([`note_end`]), `firing::skips` ([`note_skip`]). Invariants:
+//! Invariants:
 //! 1. A schedule without followers costs one lookup in memory.
 //! 2. A report only writes the join and makes it due. A [`step`] decides, so a chain of any length advances link by link.
 //! 3. Only a parent's first run or skip of a nominal time opens a join, and a join is deleted when its schedule runs. So no
 //!    replay runs a schedule twice.
+//! 4. A parent with a window only wakes the joins near its time. They look its runs up in [`recorded`].
 
 mod decide;
+pub(crate) mod edits;
 pub(crate) mod followers;
+pub(crate) mod joins;
+mod outcome;
+mod parents;
+pub(crate) mod recorded;
 
 pub(crate) use decide::step;
 
@@ -16,13 +22,15 @@ use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantNo};
-use punctual_base::time::Timestamp;
+use punctual_base::limits::CHAIN_WAIT_MS;
+use punctual_base::time::Millis;
 use punctual_model::batch::Links;
 use punctual_model::chain::{ChainRun, Join, ParentState};
-use punctual_model::due::DueKind;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
-use punctual_model::schedule::{Schedule, SkipReason, SkipRecord};
-use punctual_store::{Family, keys};
+use punctual_model::schedule::{Schedule, ScheduleStatus, SkipReason, SkipRecord};
+
+/// How long a join waits for a parent to start, and how long a skipped one waits for a parent to be revived.
+const WAIT: Millis = Millis(CHAIN_WAIT_MS.max);
 
 /// For which followers a report opens a join that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +52,9 @@ fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e S
 /// The links of a replay. A manually triggered run has no nominal time, so its replay must name it to continue the chain.
 pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Option<Box<Links>> {
     let mut links = original.links.clone();
+    if let Some(links) = &mut links {
+        links.held_until = None;
+    }
     // A claim looks for the `after` of a replay's original only if the replay has links, so other replays cost no reads.
     if original.cause == Cause::Dependency && context.has(feature::GROUPS) {
         links.get_or_insert_default();
@@ -109,11 +120,25 @@ pub(crate) fn note_skip(
     {
         return Ok(());
     }
-    let opens = match record.count {
+    report_skip(context, schedule, record)
+}
+
+/// [`note_skip`] for times that certainly have no run, whatever the reason of the record.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn report_skip(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    record: &SkipRecord,
+) -> Result<(), Fault> {
+    let is_uncounted = record.at_least && record.count == 1 && context.has(feature::CHAIN_LOOKUPS);
+    let count = if is_uncounted { 0 } else { record.count };
+    let opens = match count {
         1 => Opens::All,
         _ => Opens::IfFirstParent,
     };
-    let state = ParentState::Skipped(record.to, record.count);
+    let state = ParentState::Skipped(record.to, count);
     report(
         context,
         (schedule.tenant, &schedule.id),
@@ -143,68 +168,89 @@ fn report(
     (state, opens): (&ParentState, Opens),
 ) -> Result<(), Fault> {
     for follower in context.state.followers_of(tenant, parent) {
-        let key = keys::join(tenant, &run.join_name(&follower));
-        let found = match context.get::<Join>(Family::Live, &key)? {
-            None if opens != Opens::None => {
-                open(context, (tenant, follower), run)?.filter(|join| {
-                    opens == Opens::All || join.parents.first().is_some_and(|(id, _)| id == parent)
-                })
-            }
-            found => found,
-        };
-        let Some(mut join) = found else { continue };
-        match join.parents.iter_mut().find(|(id, _)| id == parent) {
-            Some((_, known)) if replaces(state, known) => known.clone_from(state),
-            // The parent was added to the rule after the join was opened.
-            None => join.parents.push((parent.clone(), state.clone())),
-            Some(_) => continue,
+        if let Some((schedule, status)) = schedules::load(context, tenant, &follower)? {
+            let news = News {
+                parent,
+                run: run.clone(),
+                state: state.clone(),
+                opens,
+            };
+            tell(context, &schedule, &status, news)?;
         }
-        store(context, join, context.now)?;
     }
     Ok(())
 }
 
-/// A join that knows nothing yet. Times from before the schedule got its rule have none: a former rule may have run them.
-fn open(
-    context: &Context<'_>,
-    (tenant, id): (TenantNo, ScheduleId),
-    run: &ChainRun,
-) -> Result<Option<Join>, Fault> {
-    let found = schedules::load(context, tenant, &id)?;
-    let found = found.filter(|(_, status)| run.nominal_at().is_none_or(|at| at > status.cursor));
-    Ok(found.and_then(|(schedule, _)| {
-        let parents = schedule.spec.rule.parents()?.0.iter();
-        Some(Join {
-            tenant,
-            schedule: id,
-            incarnation: schedule.incarnation,
-            run: run.clone(),
-            parents: parents
-                .map(|id| (id.clone(), ParentState::Awaited))
-                .collect(),
-            created_at: context.now,
-            skipped_at: None,
-            due_key: None,
-        })
-    }))
+/// A parent's report, as one follower receives it.
+struct News<'a> {
+    parent: &'a ScheduleId,
+    run: ChainRun,
+    state: ParentState,
+    opens: Opens,
 }
 
-/// Writes a join, which takes its next step at `due_at`.
-fn store(context: &mut Context<'_>, mut join: Join, due_at: Timestamp) -> Result<(), Fault> {
-    let name = join.run.join_name(&join.schedule);
-    context.rearm(
-        (join.tenant, DueKind::Join, &name),
-        &mut join.due_key,
-        Some(due_at),
-    );
-    context.put(Family::Live, keys::join(join.tenant, &name), &join)
-}
-
-/// Deletes a join.
-pub(crate) fn remove(context: &mut Context<'_>, mut join: Join) {
-    let name = join.run.join_name(&join.schedule);
-    context.rearm((join.tenant, DueKind::Join, &name), &mut join.due_key, None);
-    context.delete(Family::Live, keys::join(join.tenant, &name));
+fn tell(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    mut news: News<'_>,
+) -> Result<(), Fault> {
+    let (tenant, rule) = (schedule.tenant, &schedule.spec.rule);
+    let mut parents = rule.parent_ids().iter();
+    let position = parents.position(|id| id == news.parent).unwrap_or_default();
+    let has_lookups = context.has(feature::CHAIN_LOOKUPS);
+    if let Some(from) = news.run.nominal_at() {
+        let to = match news.state {
+            ParentState::Skipped(to, _) => to,
+            _ => from,
+        };
+        if rule.parent_window(position) > Millis::ZERO {
+            let near = recorded::parent_times(rule, position, &(from..=to));
+            return joins::wake(context, tenant, &schedule.id, &near);
+        }
+        if has_lookups && position == 0 && (from..to).contains(&status.cursor) {
+            // The range began before the schedule got its parents. Without the calendar, its part cannot be counted.
+            news.run = ChainRun::At(status.cursor.plus(Millis(1)));
+            news.state = ParentState::Skipped(to, 0);
+        }
+    }
+    // Times from before the schedule got its parents are not its own: a former rule may have run them.
+    let is_own_time = news.run.nominal_at().is_none_or(|at| at > status.cursor);
+    let opens = is_own_time
+        && (news.opens == Opens::All || (news.opens == Opens::IfFirstParent && position == 0));
+    let found = joins::find(context, tenant, &schedule.id, &news.run)?;
+    let new = || opens.then(|| Join::new(schedule, news.run.clone(), context.now));
+    let Some(mut join) = found.or_else(new) else {
+        return Ok(());
+    };
+    if join.has_run {
+        return Ok(());
+    }
+    join.is_dormant = false;
+    if has_lookups && position == 0 {
+        let is_awaited = |(id, state): &(_, _)| id == news.parent && *state == ParentState::Awaited;
+        if !opens && !join.is_inherited && join.parents.iter().any(is_awaited) {
+            // Another parent opened the join, perhaps for a time that is decided. A replay must not complete it.
+            return Ok(());
+        }
+        join.is_inherited |= opens;
+        if opens && join.backfill.is_some() {
+            if matches!(news.state, ParentState::Skipped(..)) {
+                join.deferred_skip = Some(news.state);
+                return joins::store(context, join, context.now);
+            }
+            // The rule has reached the time after all, and its run replaces the backfill's.
+            (join.backfill, join.skipped_at) = (None, None);
+        }
+    }
+    match join.parents.iter_mut().find(|(id, _)| id == news.parent) {
+        Some((_, known)) if replaces(&news.state, known) => *known = news.state,
+        // The parent was added to the rule after the join was opened.
+        None => join.parents.push((news.parent.clone(), news.state)),
+        Some(_) if has_lookups && opens && position == 0 => {}
+        Some(_) => return Ok(()),
+    }
+    joins::store(context, join, context.now)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! 1. The entry that decides an occurrence moves the cursor past it: compared and swapped on what the leader read.
 //! 2. Every nominal time that a command names ends in an execution or in a skip record.
 
-mod backfill;
+pub(super) mod backfill;
 pub mod overlap;
 pub(super) mod skips;
 pub(super) mod steps;

@@ -1,7 +1,7 @@
 //! The replicated set of hosts.
 //!
-//! Callers: [`crate::apply`]; runs on every host and the API read it through [`known`]. A forgotten host counts as absent
-//! at once. Its row is deleted when a new host needs the space.
+//! A host counts as absent as soon as its last worker is forgotten. The leader's next sweep deletes its row and writes an
+//! audit record.
 
 use std::ops::ControlFlow;
 
@@ -12,6 +12,7 @@ use crate::history::first_rows;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_base::limits::{HOST_BYTES, HOST_WORKERS, HOSTS};
 use punctual_base::time::Timestamp;
@@ -60,6 +61,9 @@ impl Apply for NoteHosts {
         if self.tenant.is_some_and(is_gone) {
             return Err(Refusal::TenantNotFound.into());
         }
+        if self.workers.is_empty() && context.has(feature::AUDITED_HOST_EXPIRY) {
+            forget_silent(context, self.tenant)?;
+        }
         let (mut done, mut free) = (0, None);
         for worker in &self.workers {
             let Some(name) = host::name_in(&worker.labels) else {
@@ -76,6 +80,9 @@ impl Apply for NoteHosts {
                         .push(Effect::NoteGroup(GroupEvent::HostRejected));
                     continue;
                 }
+            }
+            if let Some(host) = found.as_ref().filter(|host| host.is_forgotten(context.now)) {
+                audit_forgotten(context, host)?;
             }
             let known = found.and_then(|host| host.known_at(context.now));
             let mut row = known.unwrap_or_else(|| Host {
@@ -118,15 +125,36 @@ fn free_rows(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usiz
         },
     )?;
     if used >= HOSTS.longest() / 2 {
-        for host in stored(&context.txn, tenant)? {
-            let key = keys::host(tenant, &host.name);
-            if host.known_at(context.now).is_none() {
-                context.delete(Family::Live, key);
-                used -= 1;
-            }
-        }
+        used -= forget_silent(context, tenant)?;
     }
     Ok(HOSTS.longest().saturating_sub(used))
+}
+
+/// Deletes the rows of the hosts that are forgotten. Returns their number.
+fn forget_silent(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usize, Fault> {
+    let mut silent = stored(&context.txn, tenant)?;
+    silent.retain(|host| host.is_forgotten(context.now));
+    for host in &silent {
+        context.delete(Family::Live, keys::host(tenant, &host.name));
+        audit_forgotten(context, host)?;
+    }
+    Ok(silent.len())
+}
+
+/// Runs on every host stop failing once a dead host is forgotten, so that must leave a trace.
+fn audit_forgotten(context: &mut Context<'_>, host: &Host) -> Result<(), Fault> {
+    if !context.has(feature::AUDITED_HOST_EXPIRY) {
+        return Ok(());
+    }
+    let owner = host.tenant.and_then(|no| context.state.tenants.get(&no));
+    let target = match owner {
+        Some(owner) => format!("{}/{}", owner.id, host.name),
+        None => host.name.clone(),
+    };
+    let seen_at = context.state.cluster.corrections.shown(host.last_seen_at());
+    let reason = format!("no worker has been seen since {seen_at}");
+    let tenant = host.tenant.unwrap_or(NO_TENANT);
+    context.audit_note(tenant, ("host.forget", target), reason, None)
 }
 
 impl Apply for RetireHost {

@@ -165,7 +165,11 @@ fn pause(context: &Context<'_>, by: String, reason: Option<String>) -> Operation
 /// Carries out a piece of an operation.
 impl Apply for StepOperation {
     fn weight(&self) -> usize {
-        1 + self.items.len()
+        let chains = self.items.iter().filter_map(|item| match item {
+            OperationItem::BackfillChain(chain) => Some(chain.weight()),
+            _ => None,
+        });
+        1 + self.items.len() + chains.sum::<usize>()
     }
 
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
@@ -240,6 +244,7 @@ fn body(item: &OperationItem) -> &dyn Apply {
         OperationItem::Resume(body) => body,
         OperationItem::Delete(body) => body,
         OperationItem::Backfill(body) => body,
+        OperationItem::BackfillChain(body) => body,
         OperationItem::Update(body) => body,
     }
 }

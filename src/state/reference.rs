@@ -1,4 +1,7 @@
-//! An independent model of the state machine, for tests only.
+//! A second implementation of the state machine, for tests only.
+//!
+//! It was written with knowledge of the first, so it finds slips, not wrong rules. It models chains, batches and hosts up to
+//! feature level 3. `jepsen/promises` checks the rules themselves.
 //!
 //! Purpose: say again, in the plainest way, what every command does: maps of whole objects, counts by looking, time-outs
 //! by arithmetic of its own. It shares nothing with apply but the public types of commands and rows. The differential

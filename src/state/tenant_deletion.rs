@@ -257,7 +257,7 @@ fn remove_group(
         cursor.clone_from(&key);
         match tag {
             keys::BATCH => batches::remove(context, value::decode(&bytes)?, 1)?,
-            keys::JOIN => chains::remove(context, value::decode(&bytes)?),
+            keys::JOIN => chains::joins::remove(context, value::decode(&bytes)?),
             _ => context.delete(Family::Live, key),
         }
 

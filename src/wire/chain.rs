@@ -23,6 +23,8 @@ object! {
         /// Whether `result` was left out for its size. Results are limited to 256 KiB in a lease, and 8 MiB in a claim. Read the
         /// execution to get it.
         pub truncated: bool,
+        /// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
+        pub expired: bool,
     }
 }
 

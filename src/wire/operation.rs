@@ -106,6 +106,10 @@ object! {
         /// Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a time.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub overlap: Option<Overlap>,
+        /// Also run the schedules that follow this one, each after its parents. Any parent without a successful run for that
+        /// time runs first. Required for a schedule with `after_schedules`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub chain: Option<bool>,
         /// An optional human-readable reason, at most 1 KiB.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub reason: Option<String>,

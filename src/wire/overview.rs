@@ -11,7 +11,8 @@ use crate::Instant;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum ConcernObject {
-    /// Nodes, the leader's disk, the clock, a pause of everything, firing that is late, or a channel that cannot deliver.
+    /// Nodes, the leader's disk, the clock, a pause of everything, firing that is late, a channel that cannot deliver, a blocked
+    /// batch, or a host name that several machines use.
     #[default]
     Cluster,
     /// A group of dead letters that has grown in the last day.
@@ -38,9 +39,10 @@ pub struct Concern {
     pub object: ConcernObject,
     /// The object's tenant; `null` for the cluster and for queues.
     pub tenant: Option<String>,
-    /// Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself.
+    /// Name of the group, schedule, queue, operation, provider, channel, batch or host; empty for the cluster itself.
     pub id: String,
-    /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a sync state.
+    /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
+    /// `awaiting_approval`, or a sync state.
     pub condition: String,
     /// Number of affected executions, resources or plans. 0 if it is not known.
     pub count: u64,

@@ -89,6 +89,14 @@ object! {
         /// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub run_if: Option<RunIf>,
+        /// Each parent but the first contributes its latest run that is scheduled within this time before or after the first
+        /// parent's. Default: the times must be equal.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub parents_within: Option<Span>,
+        /// With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+        /// skipped then does not prevent the run. Default: only the parents count.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub include_upstream: Option<bool>,
         /// `host`: each run is a batch with one execution for every known host that has a matching worker.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub each: Option<String>,

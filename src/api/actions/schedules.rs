@@ -250,10 +250,14 @@ fn planned(
             next: status.next,
         },
         Some((row, status, false)) => {
+            // A manifest outlives the last run of its schedule, so its other fields must stay editable.
+            let is_of_plan = put.together.is_none();
+            let has_ended =
+                is_of_plan && status.next.is_none() && row.spec.rule == definition.spec.rule;
             let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
                 dropped.push(record);
                 planner::plan_dropped(status, &definition.compiled, now)
-            } else if goes_on(row, status, &definition, now) {
+            } else if has_ended || goes_on(row, status, &definition, now) {
                 basis = status.basis;
                 Plan {
                     cursor: status.cursor,
@@ -265,7 +269,7 @@ fn planned(
                 (dropped, kept) = (remains.skipped, remains.kept);
                 planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
             };
-            if !matches!(status.state, ScheduleState::Paused(_)) {
+            if !has_ended && !matches!(status.state, ScheduleState::Paused(_)) {
                 check_future(&definition, &plan, now)?;
             }
             plan
@@ -334,6 +338,7 @@ fn goes_on(
     now: Timestamp,
 ) -> bool {
     let is_ahead = match status.state {
+        ScheduleState::Active if former.spec.rule.parents().is_some() => true,
         ScheduleState::Active => status.next.is_some_and(|next| next.due_at > now),
         ScheduleState::Paused(_) => true,
         ScheduleState::Completed { .. } => false,

@@ -1,17 +1,23 @@
 //! Explains which parents a chained schedule waits for, and which hosts a run on every host waits for.
 
 use super::{BLOCKERS_SHOWN, Sight, open, shut};
-use crate::chains::{parents_of, visible};
+use crate::Api;
+use crate::access::Rights;
+use crate::chains::{never_meets, times_of, visible};
 use punctual_base::fault::Fault;
-use punctual_base::ids::ScheduleId;
+use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_model::chain::{ChainRun, Join, ParentState};
 use punctual_model::execution::{Execution, ExecutionState};
+use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{Schedule, ScheduleState};
+use punctual_state::reader::lists::{Listing, Size};
 use punctual_validate::convert::batch::blocked;
 use punctual_wire as wire;
 
 /// A schedule's newest runs that an explanation looks at.
 const JOINS_READ: usize = 50;
+/// A schedule's newest outcomes among which skips are counted.
+const OUTCOMES_READ: usize = 100;
 
 fn run_name(run: &ChainRun) -> String {
     match run {
@@ -55,8 +61,13 @@ fn replay_note(join: &Join) -> Option<String> {
         .iter()
         .find_map(|(parent, state)| match state {
             ParentState::Ended(id, end) if *end != ExecutionState::Succeeded => Some(format!(
-                "parent {parent} ended as {}; replay execution {id} to continue the chain",
-                end.as_str()
+                "parent {parent} ended as {}; replay execution {id}{} to continue the chain",
+                end.as_str(),
+                if *end == ExecutionState::DeadLettered {
+                    ""
+                } else {
+                    " with --force"
+                }
             )),
             ParentState::Blocked => Some(format!(
                 "parent {parent} was skipped; explain that schedule to see why"
@@ -69,13 +80,43 @@ fn replay_note(join: &Join) -> Option<String> {
     ))
 }
 
+/// Notes on a chained schedule that does not run: its latest skips, and parents whose times never meet. The caller must not
+/// hold the state.
+pub(super) fn chain_notes(
+    api: &Api,
+    rights: &Rights,
+    tenant: &TenantId,
+    row: &Schedule,
+) -> Result<Vec<String>, Fault> {
+    if row.spec.rule.parents().is_none() {
+        return Ok(Vec::new());
+    }
+    let own = ((row.tenant, &row.id), (row.incarnation, &[][..]));
+    let latest = Listing::of(&api.replica).ledger(own.0, own.1, None, Size::of(OUTCOMES_READ))?;
+    let skips = latest.items.iter().map_while(|outcome| match outcome {
+        LedgerRow::Skipped { record, .. } => record.parent.as_deref().map(|cause| (record, cause)),
+        LedgerRow::Ran { .. } => None,
+    });
+    let count: u64 = skips.clone().map(|(record, _)| record.count).sum();
+    let skipped = skips.take(1).map(|(record, cause)| {
+        let (at, parent, reason) = (record.to, &cause.schedule, cause.reason.as_str());
+        match count {
+            1 => format!("its last scheduled time, {at}, was skipped because of parent {parent} ({reason})"),
+            n => format!("its last {n} scheduled times were skipped; the latest, {at}, because of parent {parent} ({reason})"),
+        }
+    });
+    let times = |parent: &ScheduleId| times_of(api, rights, tenant, parent);
+    let apart = never_meets(&row.spec.rule, api.leader.now().shown(), times);
+    Ok(skipped.chain(apart.map(|warning| warning.detail)).collect())
+}
+
 impl Sight<'_> {
     /// The gate `parents` of a chained schedule; `None` for other schedules. Adds notes about its parents.
     pub(super) fn parents_gate(
         &mut self,
         row: &Schedule,
     ) -> Result<Option<wire::ExplainedGate>, Fault> {
-        let parents = parents_of(&row.spec.rule);
+        let parents = row.spec.rule.parent_ids();
         if parents.is_empty() {
             return Ok(None);
         }
@@ -92,7 +133,9 @@ impl Sight<'_> {
             ));
         }
         let joins = self.reader.joins(row.tenant, &row.id, JOINS_READ)?;
-        let skipped = joins.iter().find(|join| join.skipped_at.is_some());
+        let skipped = joins
+            .iter()
+            .find(|join| join.skipped_at.is_some() && !join.has_run);
         self.notes.extend(skipped.and_then(replay_note));
         let waiting = joins.iter().filter(|join| join.skipped_at.is_none());
         Ok(Some(match waiting.min_by_key(|join| join.created_at) {

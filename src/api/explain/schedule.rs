@@ -1,5 +1,6 @@
 //! What the next occurrence of a schedule waits for, and what it will meet.
 
+use super::groups::chain_notes;
 use super::{BLOCKERS_SHOWN, Sight, open, shut, shut_by, shut_until};
 use crate::Api;
 use crate::access::Rights;
@@ -152,6 +153,8 @@ pub fn explain_schedule(
     tenant: &TenantId,
     id: &ScheduleId,
 ) -> Result<wire::Explanation, Error> {
+    let (row, _) = schedule_rows(&api.replica.read(), tenant, id)?;
+    let chain_notes = chain_notes(api, rights, tenant, &row)?;
     let mut sight = Sight::of(api, rights);
     let (schedule, status) = schedule_rows(&sight.reader, tenant, id)?;
     let state = match &status.state {
@@ -168,6 +171,7 @@ pub fn explain_schedule(
         }
     }
     sight.notes.extend(last_skip(&status));
+    sight.notes.extend(chain_notes);
     Ok(wire::Explanation {
         waiting,
         ..sight.answer(state, gates, "its next occurrence is firing now")

@@ -476,6 +476,20 @@ pub const ADDED: &[Added] = &[
     row("Quota", "FollowedSchedules", 0, 3),
     row("DueKind", "Batch", 0, 3),
     row("DueKind", "Join", 0, 3),
+    // Level 4.
+    row("When", "After", 2, 4),
+    row("ScheduleStatus", "", 24, 4),
+    row("Join", "", 8, 4),
+    row("Links", "", 5, 4),
+    row("JobBatch", "", 16, 4),
+    row("BackfillOptions", "", 0, 4),
+    row("BackfillRange", "", 4, 4),
+    row("BackfillOccurrence", "", 5, 4),
+    row("BackfillChain", "", 0, 4),
+    row("OperationItem", "BackfillChain", 0, 4),
+    row("Quota", "ChainBackfill", 0, 4),
+    row("Refusal", "HostOutcomesExpired", 0, 4),
+    row("Refusal", "NotAMember", 0, 4),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -11,7 +11,13 @@ use punctual_wire::v1::Schedule;
 use punctual_wire::{ChainedSchedule, Instant, RunIf};
 
 /// The fields that only a schedule with parents has.
-pub(super) const PARENT_FIELDS: [&str; 2] = ["after_schedules", "run_if"];
+pub(super) const PARENT_FIELDS: [&str; 4] = [
+    "after_schedules",
+    "run_if",
+    "parents_within",
+    "include_upstream",
+];
+
 /// The fields that only a schedule for every host has.
 pub(super) const HOST_FIELDS: [&str; 3] = ["each", "max_parallel", "max_failures"];
 
@@ -30,6 +36,13 @@ pub(super) struct ChainArgs {
     #[arg(long, value_name = "OUTCOME", value_parser = ["succeeded", "failed", "ended"])]
     #[arg(help_heading = "After other schedules")]
     run_if: Option<String>,
+    /// Take the latest run of each parent but the first that is scheduled within this time before or after the first
+    /// parent's run (default: the times must be equal).
+    #[arg(long, value_name = "DURATION", help_heading = "After other schedules")]
+    parents_within: Option<String>,
+    /// With --run-if failed or ended: count all schedules upstream, and run even if a parent was skipped.
+    #[arg(long, help_heading = "After other schedules")]
+    include_upstream: bool,
     /// Run once on every known host that has a matching worker (see `punctual host list`). For a follow-up after all hosts,
     /// create another schedule with --after-schedule.
     #[arg(long, value_name = "LABEL", value_parser = ["host"], help_heading = "On every host")]
@@ -51,6 +64,8 @@ impl ChainArgs {
         let parents = self.has_parents().then_some(self.after_schedules);
         body.set("after_schedules", parents);
         body.set("run_if", self.run_if);
+        body.set("parents_within", self.parents_within);
+        body.set("include_upstream", self.include_upstream.then_some(true));
         body.set("each", self.each);
         body.set("max_parallel", self.max_parallel);
         body.set("max_failures", self.max_failures);
@@ -60,7 +75,16 @@ impl ChainArgs {
 /// When a schedule runs, in a few words.
 pub(super) fn rule(schedule: &Schedule) -> String {
     match &schedule.after_schedules {
-        Some(parents) => format!("after {}", condition(parents, schedule.run_if)),
+        Some(parents) => {
+            let parts = [
+                Some(format!("after {}", condition(parents, schedule.run_if))),
+                schedule.parents_within.map(|span| format!("within {span}")),
+                schedule
+                    .include_upstream
+                    .map(|_| "including upstream".to_owned()),
+            ];
+            parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+        }
         None => schedule.rule.in_short(),
     }
 }

@@ -199,14 +199,13 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
         ));
     }
     let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
-    // Only if it has parents, because an older server rejects even the removal of a field that it does not know.
-    let has_parents = before
-        .as_ref()
-        .is_some_and(|it| it.value.after_schedules.is_some());
-    let loses_parents = gains_times && has_parents;
+    // Only the fields that it has, because an older server rejects even the removal of a field that it does not know.
+    let stored = before.as_ref().filter(|_| gains_times);
+    let stored = stored.and_then(|it| serde_json::to_value(&it.value).ok());
+    let is_set = |name: &&str| stored.as_ref().is_some_and(|it| it.get(name).is_some());
+    let parents = PARENT_FIELDS.into_iter().filter(is_set);
     let loses_hosts = set.unset.iter().any(|field| field == "each");
-    let parents = PARENT_FIELDS.iter().filter(|_| loses_parents);
-    for name in parents.chain(HOST_FIELDS.iter().filter(|_| loses_hosts)) {
+    for name in parents.chain(HOST_FIELDS.into_iter().filter(|_| loses_hosts)) {
         patch.set(name, Some(Value::Null));
     }
     let revision = set.if_revision.as_deref();

@@ -58,6 +58,17 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "By default, all parents must succeed.",
         Kind::Choice(&["succeeded", "failed", "ended"]),
     ),
+    text(
+        "/parents_within",
+        "Parents within",
+        "For example 1h: take the other parents' latest runs within this time of the first parent's. If empty, the times must be equal.",
+    ),
+    field(
+        "/include_upstream",
+        "Include upstream",
+        "If true, \"failed\" and \"ended\" count all schedules upstream, and a skipped parent does not prevent the run.",
+        Kind::Boolean,
+    ),
     QUEUE.starts("Job for a worker"),
     text(
         "/kind",

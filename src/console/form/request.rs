@@ -96,7 +96,7 @@ impl Doing<'_> {
             }
         }
         if removed.contains(&"/after_schedules") {
-            removed.push("/run_if");
+            removed.extend(["/run_if", "/parents_within", "/include_upstream"]);
         }
         // Inner fields first, or they would bring back an object that was removed.
         removed.sort_unstable_by(|a, b| b.cmp(a));

@@ -135,6 +135,12 @@ impl Page<'_> {
             ConcernObject::Cluster if concern.condition == "channel" => {
                 (format!("/t/{tenant}/channels"), "Open")
             }
+            ConcernObject::Cluster if concern.condition == "blocked" => {
+                (format!("/t/{tenant}/batches/{id}"), "Open")
+            }
+            ConcernObject::Cluster if concern.condition == "host" => {
+                ("/workers".to_owned(), "Open")
+            }
             ConcernObject::Cluster => ("/cluster".to_owned(), "Open"),
             ConcernObject::DeadLetters => (format!("/t/{tenant}/dead-letters/{id}"), "Review"),
             ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),

@@ -249,10 +249,7 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
         "backfillSchedule",
         "deleteSchedule",
     ];
-    let actions = actions.map(|call| match call {
-        "backfillSchedule" if has_parents => Button::none(),
-        _ => visitor.button(call, &named),
-    });
+    let actions = actions.map(|call| visitor.button(call, &named));
     drawn(&One {
         f: &Frame::new(visitor, "Schedules", name).await,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
@@ -351,6 +348,12 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
             .after_schedules
             .as_ref()
             .map(|parents| ("runs", words::after(parents, schedule.run_if))),
+        schedule
+            .parents_within
+            .map(|span| ("parents within", span.to_string())),
+        schedule
+            .include_upstream
+            .map(|_| ("counts", "all schedules upstream".to_owned())),
         schedule
             .each
             .as_ref()

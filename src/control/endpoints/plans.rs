@@ -145,8 +145,20 @@ fn decisions() -> [Route; 4] {
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreatePlan = call.body()?;
-    let warnings = manifest_warnings(&api, &body.manifests);
+    let mut warnings = manifest_warnings(&api, &body.manifests);
+    let has_children =
+        |manifest: &wire::Manifest| manifest.spec.text().contains("\"after_schedules\"");
+    let chained = body
+        .manifests
+        .iter()
+        .any(has_children)
+        .then(|| body.manifests.clone());
     let plan = create_plan(&api, &call, Source::Manifests(body)).await?;
+    // Only now, because the plan has checked the size of each manifest.
+    if let Some(manifests) = chained {
+        let look = move |api: &Api| crate::chains::warnings(api, &call.rights, &manifests);
+        warnings.extend(api.long_read(look).await?);
+    }
     Ok(created(&plan)?.warning_of(&warnings))
 }
 

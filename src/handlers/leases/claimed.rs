@@ -56,7 +56,9 @@ fn add_links(
         lease.batch = found.map(|(batch, tenant)| Box::new(batch_out(&batch, &tenant.id)));
     }
     for parent in reader.parent_results(row)? {
-        let truncated = parent.truncated || parent.result.len() > *bytes_left;
+        // Workers that do not know `expired` must not take the missing result for `null`.
+        let expired = parent.state.is_none();
+        let truncated = expired || parent.truncated || parent.result.len() > *bytes_left;
         let mut result = Json::null();
         if !truncated {
             *bytes_left -= parent.result.len();
@@ -68,6 +70,7 @@ fn add_links(
             state: parent.state,
             result,
             truncated,
+            expired,
         };
         lease.parents.push(shown.into());
     }

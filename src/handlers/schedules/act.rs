@@ -1,32 +1,17 @@
-//! Deleting, pausing, resuming, triggering and backfilling.
+//! Deleting, pausing, resuming and triggering.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::write::shown_after;
-use crate::operations::began_reply;
 use crate::{deleted_reply, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::{self, unexpected};
 use punctual_api::call::Call;
-use punctual_api::chains::parents_of;
-use punctual_api::reads::{self, schedule_rows};
 use punctual_api::reply::Reply;
-use punctual_base::ids::{ScheduleId, TenantNo};
-use punctual_base::time::Timestamp;
-use punctual_calendar::Compiled;
 use punctual_calendar::planner::CatchUp;
-use punctual_leader::operations::{Count, count_times};
 use punctual_model::command::outcome::{Outcome, Written};
-use punctual_model::operation::{BackfillRange, OperationAction, Selection};
-use punctual_model::schedule::Schedule;
-use punctual_state::history::class_for;
-use punctual_state::reader::lists::Listing;
-use punctual_state::resident::Resident;
-use punctual_validate::convert::operation::{Care, spec};
-use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::issues::{At, Issues};
-use punctual_validate::problem::{Code, Error};
+use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits, v1};
 
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -110,132 +95,4 @@ pub(super) async fn trigger(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .at_index(done.index)
         .outcome(Written::Created)
         .replayed(done.is_replayed))
-}
-
-pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let wire::Fields::<v1::Backfill> {
-        from,
-        to,
-        overlap,
-        reason,
-        rate,
-        ramp,
-        canary,
-        max_failed,
-    } = call.body::<v1::Backfill>()?.into();
-    let mut issues = Issues::default();
-    let root = At::Root;
-    let (from, to) = (from.0, to.0);
-    let now = api.leader.now().shown();
-    if to > now {
-        let detail =
-            format!("is in the future: it is {now} now, and a backfill covers only past times");
-        issues.add(&root.key("to"), "in_the_future", detail);
-    }
-    if from >= to {
-        issues.add(&root.key("from"), "invalid", "is not before /to");
-    }
-    let care = Care {
-        rate,
-        ramp,
-        canary,
-        max_failed,
-    };
-    let (tenant, id) = (call.tenant()?, call.schedule()?);
-    let selection = Selection {
-        schedule: Some(id.clone()),
-        ..Selection::default()
-    };
-    let mut wanted = spec(&mut issues, OperationAction::Backfill, selection, care);
-    issues.finish()?;
-    let range = BackfillRange {
-        from,
-        to,
-        overlap: overlap.map(overlap_kind),
-        skip_succeeded: call.flag("skip_succeeded")?,
-    };
-    wanted.range = Some(range);
-    let (no, rule) = {
-        let reader = api.state(&call);
-        let (row, status) = schedule_rows(&reader, &tenant, &id)?;
-        check_has_times(&row)?;
-        wanted.selection.queue = reader.queue_name(row.queue).map(ToString::to_string);
-        if range.skip_succeeded {
-            check_successes_are_kept(&reader, &row, from, now)?;
-        }
-        drop(reader);
-        (
-            row.tenant,
-            reads::compile(&api, &call, &tenant, (&row, &status))?,
-        )
-    };
-    let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
-    let found = found.await?;
-    let purpose = api.purpose(&call, reason)?;
-    let done =
-        actions::operations::begin_operation(&api, &call, &tenant, (wanted, &found), &purpose);
-    began_reply(&api, &call, &done.await?, found)
-}
-
-/// Rejects the backfill of a chained schedule.
-fn check_has_times(row: &Schedule) -> Result<(), Error> {
-    let Some(parent) = parents_of(&row.spec.rule).first() else {
-        return Ok(());
-    };
-    let detail = format!(
-        "the schedule runs after {parent} and has no times of its own; replay or backfill the failed runs of its parents, or \
-         trigger it"
-    );
-    Err(Error::new(Code::InvalidRequest, detail))
-}
-
-/// Rejects a range in which a time may have succeeded although history no longer says so: it would run again.
-fn check_successes_are_kept(
-    resident: &Resident,
-    row: &Schedule,
-    from: Timestamp,
-    now: Timestamp,
-) -> Result<(), Error> {
-    let kept = class_for(
-        resident,
-        (row.tenant, row.queue),
-        wire::ExecutionState::Succeeded,
-    )
-    .span();
-    let earliest = now.minus(kept);
-    let mut issues = Issues::default();
-    if from.max(row.created_at.shown()) < earliest {
-        let detail = format!(
-            "is too early for skip_succeeded: successful executions are kept for {}, so it is not known which times before \
-             {earliest} succeeded; start later than that, or backfill the older times without skip_succeeded",
-            wire::Span::from(kept)
-        );
-        issues.add(&At::Root.key("from"), "invalid", detail);
-    }
-    issues.finish()
-}
-
-/// Counts the times that a backfill would run. Blocks on the disk.
-fn count_backfill(
-    api: &Api,
-    (tenant, id): (TenantNo, &ScheduleId),
-    rule: &Compiled,
-    range: BackfillRange,
-) -> Result<Count, Error> {
-    let most = limits::BACKFILL_TIMES.max;
-    let all = count_times(rule, range, &BTreeSet::new(), most);
-    let mut issues = Issues::default();
-    if all.matched > most {
-        let detail = format!(
-            "is too early: the range has more than {most} scheduled times; split it into several backfills"
-        );
-        issues.add(&At::Root.key("from"), "too_long", detail);
-    }
-    issues.finish()?;
-    if !range.skip_succeeded {
-        return Ok(all);
-    }
-    let left_out =
-        Listing::of(&api.replica).succeeded_or_open(tenant, id, &(range.from..range.to))?;
-    Ok(count_times(rule, range, &left_out, most))
 }

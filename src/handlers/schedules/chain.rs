@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::call::Call;
-use punctual_api::chains::{depths, parents_of, visible};
+use punctual_api::chains::{depths, visible};
 use punctual_api::reads::{execution_rows, schedule_rows};
 use punctual_api::reply::Reply;
 use punctual_api::routes::{Route, handler};
@@ -111,7 +111,7 @@ impl Walk<'_> {
             let Some((row, status)) = self.schedule(&id)? else {
                 break;
             };
-            next = parents_of(&row.spec.rule).first().cloned();
+            next = row.spec.rule.parent_ids().first().cloned();
             top = Some(status);
         }
         let Some(status) = top else { return Ok(None) };
@@ -136,7 +136,7 @@ impl Walk<'_> {
             "missing".clone_into(&mut node.schedule_state);
             let mut neighbours = self.children(&id, &seen)?;
             if let Some((row, status)) = self.schedule(&id)? {
-                let parents = parents_of(&row.spec.rule);
+                let parents = row.spec.rule.parent_ids();
                 neighbours.extend_from_slice(parents);
                 node.after_schedules = parents.iter().map(ToString::to_string).collect();
                 node.run_if = row.spec.rule.parents().map(|(_, run_if)| run_if);
@@ -208,7 +208,7 @@ impl Walk<'_> {
             return Ok(());
         }
         let Some(at) = run.nominal_at() else {
-            if let Some(join) = &join {
+            if let Some(join) = join.as_ref().filter(|join| !join.has_run) {
                 fill_manual_skip(node, join);
             }
             return Ok(());

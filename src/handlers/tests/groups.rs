@@ -4,6 +4,7 @@ mod batches;
 mod chains;
 mod hosts;
 mod permissions;
+mod pipelines;
 mod plans;
 
 use serde_json::{Value, json};
@@ -27,7 +28,7 @@ impl Site {
             .replica()
             .resident()
             .cluster
-            .has(feature::GROUPS)
+            .has(feature::CHAIN_LOOKUPS)
         {
             nodes.cluster.pass(100).await;
         }

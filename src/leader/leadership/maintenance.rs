@@ -31,6 +31,8 @@ pub(super) struct Maintenance {
     /// On the runtime's clock, so that history is also removed when a development clock jumps.
     next_retention: Millis,
     retention_resume: Option<Resume>,
+    /// When the sweep of hosts runs next, on the same clock.
+    next_hosts: Millis,
     /// When the sweep of dead letters runs next, and the key at which its grouping continues.
     next_dead_letters: (Instant, Vec<u8>),
     /// When the sweep of logs runs next, and where it continues.
@@ -52,6 +54,7 @@ impl Maintenance {
             next_watermarks: begin,
             next_retention: Millis::ZERO,
             retention_resume: None,
+            next_hosts: Millis::ZERO,
             next_dead_letters: (begin, Vec::new()),
             next_logs: (begin, sweeps::logs::Cursors::new()),
             next_pause_end: Some(now),
@@ -176,6 +179,13 @@ impl Maintenance {
             term.spawn_job(move || {
                 sweeps::check_retention(&replica, until, resume.as_ref()).map(Message::Swept)
             });
+        } else if term.last_beat >= self.next_hosts {
+            self.next_hosts = Millis(term.last_beat.0.saturating_add(sweeps::hosts::EVERY.0));
+            if feature::AUDITED_HOST_EXPIRY.is_in(term.shared.level()) {
+                self.sweeping = true;
+                let now = term.now;
+                term.spawn_job(move || sweeps::hosts::check(&replica, now).map(Message::Swept));
+            }
         } else if now >= self.next_dead_letters.0 {
             self.next_dead_letters.0 = now + sweeps::dead_letters::EVERY.to_duration();
             if sweeps::dead_letters::is_needed(&replica.resident()) {
@@ -227,7 +237,8 @@ impl Maintenance {
     }
 
     pub(super) fn has_swept(&self, term: &Term) -> bool {
-        !term.time_has_begun || (!self.sweeping && self.next_retention > term.last_beat)
+        !term.time_has_begun
+            || (!self.sweeping && self.next_retention.min(self.next_hosts) > term.last_beat)
     }
 
     pub(super) fn next_pause_end(&self) -> Option<Timestamp> {

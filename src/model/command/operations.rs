@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::chain::BackfillOptions;
 use crate::command::Expect;
 use crate::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use crate::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
@@ -99,6 +100,8 @@ pub enum OperationItem {
     Backfill(BackfillOccurrence),
     /// Changes settings of a schedule.
     Update(UpdateSchedule),
+    /// Runs a past nominal time through a chain.
+    BackfillChain(BackfillChain),
 }
 
 /// Gives a schedule the changes of the operation whose item it is; they are not repeated in each.
@@ -122,6 +125,20 @@ pub struct BackfillOccurrence {
     pub nominal_at: Timestamp,
     /// Instead of the schedule's own policy.
     pub overlap: Option<Overlap>,
+    /// See [`BackfillOptions::skip_succeeded`].
+    pub skip_succeeded: bool,
+}
+
+/// Runs the schedules of a chain for one past nominal time, each after its parents. It is refused as a whole while one of them
+/// would be refused as a [`BackfillOccurrence`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillChain {
+    pub tenant: TenantId,
+    /// The time of the schedule that the operation names.
+    pub nominal_at: Timestamp,
+    pub options: BackfillOptions,
+    /// Each schedule with its own time, which can differ from `nominal_at` within a window.
+    pub runs: Vec<(ScheduleId, Timestamp)>,
 }
 
 impl OperationItem {
@@ -136,7 +153,10 @@ impl OperationItem {
             | Self::Resume(ResumeSchedule { id, .. })
             | Self::Update(UpdateSchedule { id, .. })
             | Self::Delete(DeleteSchedule { id, .. }) => id.as_str(),
-            Self::Backfill(item) => return item.nominal_at.millis().to_be_bytes().to_vec(),
+            Self::Backfill(BackfillOccurrence { nominal_at, .. })
+            | Self::BackfillChain(BackfillChain { nominal_at, .. }) => {
+                return nominal_at.millis().to_be_bytes().to_vec();
+            }
         };
         name.as_bytes().to_vec()
     }

@@ -280,6 +280,10 @@ pub enum Refusal {
         /// From the schedule to itself; each one runs after the next.
         path: Vec<ScheduleId>,
     },
+    /// It is no longer known on which hosts the run succeeded, so a replay needs `force`.
+    HostOutcomesExpired,
+    /// This execution has the new member's id or unique key, and is not in the batch.
+    NotAMember { holder: ExecutionId },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -328,6 +332,8 @@ pub enum Quota {
     Followers,
     /// Schedules in the cluster that others run after.
     FollowedSchedules,
+    /// Schedules that one time of a backfill runs.
+    ChainBackfill,
 }
 
 impl Quota {
@@ -355,6 +361,7 @@ impl Quota {
             Self::BatchMembers => "batch_members_max",
             Self::Followers => "followers_max",
             Self::FollowedSchedules => "followed_schedules_max",
+            Self::ChainBackfill => "chain_reach_max",
             Self::IndexedLabels => "indexed_labels_max",
         }
     }

@@ -3,27 +3,36 @@
 //! A run is an ordinary execution of its schedule, so the ledger, overlap policies, notifications and chains apply to it
 //! unchanged. Instead of becoming ready, it starts a batch with the same id, and it ends with that batch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use super::steps::{Visit, members};
-use super::{closed, find, links_of, put_member, store};
+use super::{cancel, closed, find, links_of, put_member, store};
 use crate::apply::Verdict;
 use crate::context::{Context, Counted};
 use crate::executions::{self, NewExecution, replay::replay, submit::submitted};
 use crate::finishing::{self, Final};
+use crate::firing::overlap;
 use crate::hosts;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::limits::HOSTS;
 use punctual_model::batch::{BatchState, BatchTask, Counts, Intake, JobBatch, Member, Membership};
+use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{Refusal, Written};
-use punctual_model::execution::{Execution, ExecutionState, FinalReason, Labels, StoredPayload};
+use punctual_model::execution::{
+    CancelRequest, Execution, ExecutionState, FinalReason, Labels, StoredPayload,
+};
 use punctual_model::host;
 use punctual_store::{Family, keys};
 
 /// Failed hosts, and missed hosts, that a run's result names.
 const NAMED_MAX: usize = 10;
+/// Members of a run that are read: the tenant's hosts and the shared ones, and as many again that are no longer known.
+const MEMBERS_MAX: usize = 4 * HOSTS.longest();
+/// Replays of replays that are followed to find the hosts that succeeded.
+const REPLAYS_FOLLOWED: usize = 10;
 
 /// Starts the batch of a run that is due. The run is in no queue or index; the caller writes its row.
 ///
@@ -56,6 +65,8 @@ pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<()
         blocked: None,
         due_key: None,
         labels: Labels::new(),
+        blocked_since: None,
+        kept_until: None,
     };
     store(context, batch)
 }
@@ -83,21 +94,13 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
                 .map(|host| host.name),
         );
     }
-    let former = match &run.replay_of {
-        Some(id) => find(&context.txn, batch.tenant, id)?,
-        None => None,
-    };
-    // A replay of a run that succeeded is meant for all hosts.
-    let former = former.filter(|former| former.outcome() != BatchState::Succeeded);
+    let mut succeeded = succeeded_before(context, &run)?;
+    if context.has(feature::HOST_RUN_GUARANTEES) {
+        // A host that is unknown now may be back for the next replay.
+        names.extend(succeeded.keys().cloned());
+    }
     for name in names {
-        let earlier: Option<Member> = match &former {
-            Some(former) => {
-                context.get(Family::Live, &keys::member(batch.tenant, &former.id, &name))?
-            }
-            None => None,
-        };
-        let succeeded = earlier.filter(|member| member.end == Some(ExecutionState::Succeeded));
-        let member = succeeded.unwrap_or(Member {
+        let member = succeeded.remove(&name).unwrap_or(Member {
             name,
             execution: None,
             end: None,
@@ -106,6 +109,105 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     }
     batch.task = Some((BatchTask::StartHosts, None));
     Ok(())
+}
+
+/// The hosts that succeeded in the run that `run` replays.
+fn succeeded_before(
+    context: &Context<'_>,
+    run: &Execution,
+) -> Result<BTreeMap<String, Member>, Fault> {
+    let mut original = run.replay_of.clone();
+    for _ in 0..REPLAYS_FOLLOWED {
+        let Some(id) = original.take() else { break };
+        match find(&context.txn, run.tenant, &id)? {
+            // A replay of a run that succeeded is meant for all hosts.
+            Some(former) if former.outcome() == BatchState::Succeeded => break,
+            Some(former) if former.counts.total() > 0 => {
+                let all = members(context, &former, None, MEMBERS_MAX)?.into_iter();
+                let done = all.filter(|member| member.end == Some(ExecutionState::Succeeded));
+                return Ok(done.map(|member| (member.name.clone(), member)).collect());
+            }
+            // That run was itself a replay, and ended before it listed its hosts.
+            _ if context.has(feature::HOST_RUN_GUARANTEES) => {
+                let found = context.final_execution(run.tenant, &id)?;
+                let failed =
+                    found.filter(|(_, _, done)| done.execution.state != ExecutionState::Succeeded);
+                original = failed.and_then(|(_, _, done)| done.execution.replay_of);
+            }
+            _ => {}
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+/// Whether a batch belongs to a run that did not succeed and is still in the history.
+pub(super) fn may_be_replayed(context: &Context<'_>, batch: &JobBatch) -> Result<bool, Fault> {
+    Ok(context.has(feature::HOST_RUN_GUARANTEES)
+        && batch.hosts.is_some()
+        && batch.outcome() != BatchState::Succeeded
+        && !batch.is_at(BatchTask::Remove)
+        && context.final_execution(batch.tenant, &batch.id)?.is_some())
+}
+
+/// Tells the hosts of a run to stop, and writes the run, which stays open until they have. Returns `false` if the execution is
+/// no run with busy hosts, and so can end at once.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn stop(
+    context: &mut Context<'_>,
+    run: &Execution,
+    mode: CancelMode,
+) -> Result<bool, Fault> {
+    // The deletion of a tenant removes one execution after another, and does not wait.
+    let tenant = context.state.tenants.get(&run.tenant);
+    let may_wait = tenant.is_some_and(|row| row.deletion.is_none());
+    if !(run.is_host_run() && may_wait && context.has(feature::HOST_RUN_GUARANTEES)) {
+        return Ok(false);
+    }
+    let found = find(&context.txn, run.tenant, &run.id)?;
+    let Some(mut batch) = found.filter(|batch| batch.counts.open > 0) else {
+        return Ok(false);
+    };
+    if batch.cancel < Some(mode) {
+        cancel(&mut batch, mode);
+        store(context, batch)?;
+    }
+    context.put(Family::Live, keys::execution(run.tenant, &run.id), run)?;
+    Ok(true)
+}
+
+/// Takes back the job of a host that has not started it, because too many other hosts have failed.
+pub(super) fn withdraw(
+    context: &mut Context<'_>,
+    batch: &JobBatch,
+    member: &Member,
+) -> Result<Visit, Fault> {
+    let tenant = batch.tenant;
+    let Some(id) = &member.execution else {
+        return Ok(Visit::Done);
+    };
+    let mut job = overlap::row(context, tenant, id)?;
+    let has_started = job.started_at.is_some() || job.replay_of.is_some();
+    if has_started || context.state.lease(tenant, id).is_some() {
+        return Ok(Visit::Done);
+    }
+    job.cancel = Some(CancelRequest {
+        at: context.now,
+        by: "batch".to_owned(),
+        reason: Some("the run has reached max_failures".to_owned()),
+    });
+    crate::cancel::withdraw(context, job)?;
+    // It is counted as cancelled either way. Without an execution, it shows as not run.
+    let not_run = Member {
+        name: member.name.clone(),
+        execution: None,
+        end: Some(ExecutionState::Cancelled),
+    };
+    let key = keys::member(tenant, &batch.id, &member.name);
+    context
+        .put(Family::Live, key, &not_run)
+        .map(|()| Visit::Done)
 }
 
 /// Creates the execution of a pending host, if the limit on parallel hosts allows it.
@@ -189,7 +291,7 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
         _ => (ExecutionState::Cancelled, FinalReason::CancelRequested),
     };
     let summary = Summary {
-        message: describe(counts, &members(context, batch, None, 2 * HOSTS.longest())?),
+        message: describe(counts, &members(context, batch, None, MEMBERS_MAX)?),
         hosts: counts.total(),
         succeeded: counts.succeeded,
         failed: counts.dead_lettered,
@@ -234,7 +336,9 @@ fn describe(counts: Counts, members: &[Member]) -> String {
     parts.join("; ")
 }
 
-/// Rejects the replay of a single host's execution after its run has ended. The replay of the run repeats that host, and
+/// Rejects a replay that could run a host twice, or exceed `max_parallel`.
+///
+/// A single host's execution cannot be replayed after its run has ended. The replay of the run repeats that host, and
 /// replaying all dead letters must not run it twice.
 ///
 /// # Errors
@@ -242,13 +346,24 @@ fn describe(counts: Counts, members: &[Member]) -> String {
 pub(crate) fn check_replay(
     context: &Context<'_>,
     original: &Execution,
+    force: bool,
 ) -> Result<Result<(), Refusal>, Fault> {
+    let is_strict = context.has(feature::HOST_RUN_GUARANTEES);
+    let has_run = original.is_host_run() && original.started_at.is_some();
+    if is_strict
+        && has_run
+        && !force
+        && find(&context.txn, original.tenant, &original.id)?.is_none()
+    {
+        return Ok(Err(Refusal::HostOutcomesExpired));
+    }
     let Some(member) = original.membership().filter(|member| member.is_host) else {
         return Ok(Ok(()));
     };
     Ok(match find(&context.txn, original.tenant, &member.batch)? {
         None => Err(Refusal::BatchNotFound),
         Some(batch) if batch.ended_at.is_some() || batch.cancel.is_some() => Err(closed(&batch)),
+        Some(batch) if is_strict && batch.is_full() => Err(Refusal::Overlap { blocker: batch.id }),
         Some(_) => Ok(()),
     })
 }

@@ -1,14 +1,16 @@
 //! The steps of a batch: bounded work on its members, its end with the follow-ups, and its removal.
 //!
-//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once.
+//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once each time
+//! that the batch ends.
 
 use super::{expire, host_runs, put_member, store};
 use crate::cancel;
 use crate::context::{Context, shift};
 use crate::executions::{self, NewExecution, replay::replay};
-use crate::history::first_rows;
+use crate::history::{Place, first_rows};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::batch::{
@@ -17,7 +19,9 @@ use punctual_model::batch::{
 };
 use punctual_model::command::outcome::{Effect, GroupEvent, Refusal};
 use punctual_model::due::{DueEntry, DueKind};
-use punctual_model::execution::{CancelRequest, Cause, Execution, ExecutionState};
+use punctual_model::execution::{
+    CancelRequest, Cause, Execution, ExecutionState, FinalExecution, FinalReason,
+};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
 /// How long a step waits that found no room for an execution.
@@ -55,9 +59,11 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         &mut batch.due_key,
         None,
     );
-    let is_old = batch
-        .ended_at
-        .is_some_and(|at| at.plus(KEEP) <= context.now);
+    let is_old = batch.removal_at().is_some_and(|at| at <= context.now);
+    if is_old && host_runs::may_be_replayed(context, &batch)? {
+        batch.kept_until = Some(context.now.plus(KEEP));
+        return store(context, batch).map(|()| true);
+    }
     if is_old || batch.is_at(BatchTask::Remove) {
         return remove(context, batch, STEP_MEMBERS).map(|()| true);
     }
@@ -106,8 +112,12 @@ fn work(
         let visit = match task {
             BatchTask::Retry => retry(context, &batch, &member)?,
             _ if member.end.is_some() => Visit::Done,
-            BatchTask::StartHosts if !batch.is_stopped() => {
-                host_runs::start(context, &batch, &member)?
+            BatchTask::StartHosts if !batch.is_stopped() => match member.execution {
+                Some(_) => Visit::Done,
+                None => host_runs::start(context, &batch, &member)?,
+            },
+            BatchTask::StartHosts if member.execution.is_some() => {
+                host_runs::withdraw(context, &batch, &member)?
             }
             _ => cancel_member(context, batch, &member)?,
         };
@@ -152,17 +162,51 @@ fn cancel_member(
     Ok(Visit::Done)
 }
 
-/// A member that can never be replayed, such as one whose history has expired, stays failed.
-fn retry(context: &mut Context<'_>, batch: &JobBatch, member: &Member) -> Result<Visit, Fault> {
-    let has_failed = matches!(
+/// The history row of a member that a retry replays: it failed, or was cancelled because a dependency did not end as required.
+fn to_retry(
+    context: &Context<'_>,
+    batch: &JobBatch,
+    member: &Member,
+) -> Result<Option<(Place, FinalExecution)>, Fault> {
+    let is_cancelled = member.end == Some(ExecutionState::Cancelled);
+    let is_wanted = matches!(
         member.end,
         Some(ExecutionState::DeadLettered | ExecutionState::Expired)
-    );
-    if let Some(id) = member.execution.as_ref().filter(|_| has_failed)
-        && let Some((class, bucket, done)) = context.final_execution(batch.tenant, id)?
+    ) || (is_cancelled && context.has(feature::BATCH_REPEATS));
+    let Some(id) = member.execution.as_ref().filter(|_| is_wanted) else {
+        return Ok(None);
+    };
+    let found = context.final_execution(batch.tenant, id)?;
+    let found = found.map(|(class, bucket, done)| ((class, bucket), done));
+    Ok(found.filter(|(_, done)| {
         // A chosen id may belong to another execution by now.
-        && done.execution.membership().is_some_and(|own| own.batch == batch.id && own.name == member.name)
-        && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, ((class, bucket), done), (false, None))?
+        let membership = done.execution.membership();
+        membership.is_some_and(|own| own.batch == batch.id && own.name == member.name)
+            && (!is_cancelled || done.reason == FinalReason::DependencyUnmet)
+    }))
+}
+
+/// Whether a retry may find something to replay. It reads one page of members, and assumes so for the others.
+pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<bool, Fault> {
+    let counts = batch.counts;
+    if counts.failed() > 0 || counts.cancelled == 0 || !context.has(feature::BATCH_REPEATS) {
+        return Ok(counts.failed() > 0);
+    }
+    let mut unseen = counts.cancelled;
+    for member in members(context, batch, None, STEP_MEMBERS)? {
+        if to_retry(context, batch, &member)?.is_some() {
+            return Ok(true);
+        }
+        unseen = unseen.saturating_sub((member.end == Some(ExecutionState::Cancelled)).into());
+    }
+    Ok(unseen > 0)
+}
+
+/// A member that can never be replayed, such as one whose history has expired, stays failed. A dependent comes after its
+/// dependencies in the batch, so its replay waits for theirs.
+fn retry(context: &mut Context<'_>, batch: &JobBatch, member: &Member) -> Result<Visit, Fault> {
+    if let Some(original) = to_retry(context, batch, member)?
+        && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, original, (false, None))?
     {
         return Ok(Visit::Blocked(why));
     }
@@ -262,6 +306,9 @@ pub(crate) fn remove(
         &mut batch.due_key,
         None,
     );
+    if batch.blocked_since.is_some() {
+        context.delete(Family::Live, keys::blocked_batch(tenant, &id));
+    }
     if !batch.follow_ups.is_empty() {
         context.delete(Family::Live, keys::follow_ups(tenant, &id));
     }

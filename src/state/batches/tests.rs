@@ -1,20 +1,20 @@
 //! Batches, from their creation to their removal.
 
 use crate::testkit::{
-    World, a_batch, a_follower, a_host, a_put, by_anyone, queue_id, submission, submit_command,
-    tenant_id,
+    TENANT, World, a_batch, a_follower, a_host, a_put, by_anyone, queue_id, submission,
+    submit_command, tenant_id,
 };
-use punctual_base::ids::{OperationId, TenantId};
+use punctual_base::ids::{ExecutionId, OperationId, TenantId};
 use punctual_base::time::Millis;
-use punctual_model::after::RunIf;
+use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::batch::{
     AddToBatch, BatchAction, BatchId, BatchState, CreateBatch, KEEP, STEP_MEMBERS,
 };
 use punctual_model::command::Expect;
 use punctual_model::command::admin::DeleteTenant;
-use punctual_model::command::executions::{CancelMode, SubmitExecution};
+use punctual_model::command::executions::{CancelMode, OnConflict, SubmitExecution, UniqueKey};
 use punctual_model::command::operations::StepOperation;
-use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{PutSchedule, TriggerSchedule};
 use punctual_model::host::NoteHosts;
 use punctual_model::queue::QueueSpec;
@@ -23,7 +23,7 @@ use punctual_store::{Family, keys};
 
 const ALL: [RunIf; 3] = [RunIf::Succeeded, RunIf::Failed, RunIf::Ended];
 
-/// The conditions of the follow-ups that are open, oldest first. None of these tests runs one.
+/// The conditions of the follow-ups that are open, oldest first.
 fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
     let recorded = world.batch(id).follow_ups;
     let mut open = world.all_open();
@@ -40,6 +40,15 @@ fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
             .0
     };
     open.iter().map(|row| condition(&row.id)).collect()
+}
+
+/// [`follow_ups`], which then succeed.
+fn run_follow_ups(world: &mut World, id: &BatchId) -> Vec<RunIf> {
+    let conditions = follow_ups(world, id);
+    for row in world.all_open() {
+        world.succeed(&row.id);
+    }
+    conditions
 }
 
 fn closed(state: BatchState) -> Outcome {
@@ -91,7 +100,7 @@ fn a_sealed_batch_accepts_members_only_from_its_own_open_members() {
 }
 
 #[test]
-fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
+fn a_retry_replays_the_failures_and_ends_the_batch_again() {
     let mut world = World::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let members = world.add_members(&id, 2);
@@ -100,6 +109,10 @@ fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
     world.dead_letter(&members[1]);
     world.settle();
     assert_eq!(world.batch(&id).state(), BatchState::Failed);
+    assert_eq!(
+        run_follow_ups(&mut world, &id),
+        [RunIf::Failed, RunIf::Ended]
+    );
     world.steer_batch(&id, BatchAction::Retry);
     world.settle();
     let counts = world.batch(&id).counts;
@@ -116,10 +129,121 @@ fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
     world.succeed(&replay);
     world.settle();
     assert_eq!(world.batch(&id).state(), BatchState::Succeeded);
-    assert_eq!(
-        follow_ups(&world, &id),
-        [RunIf::Failed, RunIf::Ended, RunIf::Succeeded]
-    );
+    assert_eq!(follow_ups(&world, &id), [RunIf::Succeeded, RunIf::Ended]);
+}
+
+#[test]
+fn a_batch_that_fails_again_says_so_again() {
+    let mut world = World::with_groups();
+    let id = world.create_batch(a_batch(&ALL));
+    let mut member = world.add_members(&id, 1).remove(0);
+    world.steer_batch(&id, BatchAction::Seal);
+    for is_by_retry in [true, false, true] {
+        world.dead_letter(&member);
+        world.settle();
+        assert_eq!(
+            run_follow_ups(&mut world, &id),
+            [RunIf::Failed, RunIf::Ended]
+        );
+        match is_by_retry {
+            true => world.steer_batch(&id, BatchAction::Retry),
+            false => world.try_replay(&member, false),
+        };
+        world.settle();
+        member = world.all_open().remove(0).id;
+    }
+}
+
+fn add_after(world: &mut World, id: &BatchId, first: &ExecutionId) -> ExecutionId {
+    let after = After {
+        executions: vec![first.clone()],
+        run_if: RunIf::Succeeded,
+        otherwise: Otherwise::Cancel,
+    };
+    world.submit(SubmitExecution {
+        after: Some(after),
+        batch: Some(AddToBatch {
+            batch: id.clone(),
+            by: None,
+        }),
+        ..submission(world.now)
+    })
+}
+
+#[test]
+fn a_retry_includes_the_dependents_that_never_ran() {
+    for is_replayed_first in [false, true] {
+        let mut world = World::with_groups();
+        let id = world.create_batch(a_batch(&[]));
+        let first = world.add_members(&id, 1).remove(0);
+        let second = add_after(&mut world, &id, &first);
+        add_after(&mut world, &id, &second);
+        world.steer_batch(&id, BatchAction::Seal);
+        world.dead_letter(&first);
+        world.settle();
+        if is_replayed_first {
+            world.replayed(&first, false);
+        }
+        world.steer_batch(&id, BatchAction::Retry);
+        world.settle();
+        for left in (1..=3).rev() {
+            let open = world.all_open();
+            assert_eq!(open.len(), left);
+            world.succeed(&open[0].id);
+        }
+        world.settle();
+        assert_eq!(world.batch(&id).state(), BatchState::Succeeded);
+    }
+}
+
+#[test]
+fn a_retry_leaves_out_what_a_person_cancelled() {
+    let mut world = World::with_groups();
+    let id = world.create_batch(a_batch(&[]));
+    let member = world.add_members(&id, 1).remove(0);
+    world.steer_batch(&id, BatchAction::Seal);
+    world.cancel(&member, CancelMode::Now);
+    world.settle();
+    let outcome = world.steer_batch(&id, BatchAction::Retry);
+    assert!(matches!(
+        outcome,
+        Outcome::Submitted {
+            written: Written::Unchanged,
+            ..
+        }
+    ));
+}
+
+#[test]
+fn only_a_member_can_stand_in_for_a_new_member() {
+    let unique = UniqueKey {
+        key: "photo".to_owned(),
+        on_conflict: OnConflict::ReturnExisting,
+        keep_latest: false,
+    };
+    for (id, unique) in [
+        (ExecutionId::new("chosen").ok(), None),
+        (None, Some(unique)),
+    ] {
+        let mut world = World::with_groups();
+        let [own, other] = [(); 2].map(|()| world.create_batch(a_batch(&[])));
+        let plain = SubmitExecution {
+            id,
+            unique,
+            ..submission(world.now)
+        };
+        let member_of = |batch: &BatchId| SubmitExecution {
+            batch: Some(AddToBatch {
+                batch: batch.clone(),
+                by: None,
+            }),
+            ..plain.clone()
+        };
+        let holder = world.submit(member_of(&own));
+        assert_eq!(world.submit(member_of(&own)), holder);
+        let outcome = world.one(submit_command(member_of(&other)));
+        assert_eq!(outcome, Outcome::Refused(Refusal::NotAMember { holder }));
+    }
 }
 
 #[test]
@@ -182,7 +306,12 @@ fn a_follow_up_waits_for_room_in_its_queue() {
     let id = world.create_batch(a_batch(&ALL));
     world.steer_batch(&id, BatchAction::Seal);
     world.settle();
-    assert!(world.batch(&id).blocked.is_some());
+    let blocked = |world: &World| {
+        world
+            .read(|reader| reader.blocked_batches(TENANT, 9))
+            .expect("reads")
+    };
+    assert_eq!(blocked(&world), [world.batch(&id)]);
     world.succeed(&other);
     world.advance(Millis::secs(10));
     world.settle();
@@ -193,6 +322,7 @@ fn a_follow_up_waits_for_room_in_its_queue() {
     world.settle();
     assert_eq!(follow_ups(&world, &id), [RunIf::Succeeded, RunIf::Ended]);
     assert_eq!(world.batch(&id).state(), BatchState::Succeeded);
+    assert_eq!(blocked(&world), []);
 }
 
 #[test]

@@ -3,32 +3,27 @@
 //! Invariant: every nominal time of a schedule's first parent gets one outcome. A time that only other parents have gets
 //! none. If all parents defined its times, two of them could skip the same range, and it would be recorded twice.
 
-use super::{Opens, note_skip, remove, report, store};
-use crate::context::{Context, shift};
-use crate::firing::skips;
-use crate::firing::steps::{self, NewRun};
+use super::parents::{self, Prospect, Prospects};
+use super::{WAIT, joins, outcome, recorded};
+use crate::context::Context;
 use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::ScheduleId;
-use punctual_base::limits::CHAIN_WAIT_MS;
+use punctual_base::limits::PARENTS;
+use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::after::RunIf;
-use punctual_model::batch::Links;
-use punctual_model::chain::{ChainRun, Join, ParentReason, ParentRun, ParentSkip, ParentState};
-use punctual_model::command::outcome::{Effect, GroupEvent};
+use punctual_model::chain::{Join, ParentReason, ParentRun, ParentSkip, ParentState};
 use punctual_model::due::{DueEntry, DueKind};
-use punctual_model::execution::{Cause, ExecutionState};
-use punctual_model::history::LedgerRow;
-use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord};
+use punctual_model::execution::ExecutionState;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-const WAIT: Millis = Millis(CHAIN_WAIT_MS.max);
 /// A waiting join looks at its parents again within these times, because pauses, edits and deletions send no report.
 const LOOK_MIN: Millis = Millis::secs(10);
 const LOOK_MAX: Millis = Millis::hours(1);
-/// Ancestors that are asked whether a parent will still run. Beyond them, the join waits.
-const ANCESTORS_MAX: usize = 64;
 
 /// Takes a join's next step. Returns whether the join still had this due entry.
 ///
@@ -45,13 +40,21 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         None,
     );
     let found = schedules::load(context, join.tenant, &join.schedule)?;
+    // Only news of a parent may revive a skipped run. An edit that came meanwhile must not run it weeks late.
+    let is_timer = join.is_dormant || join.skipped_at.map(|at| at.plus(WAIT)) == Some(entry.key.at);
+    let has_expired = (is_timer || join.has_run) && context.has(feature::CHAIN_LOOKUPS);
     let due_at = match found.filter(|(schedule, _)| schedule.incarnation == join.incarnation) {
+        Some(_) if has_expired => kept_until(context, &join)?,
         Some((schedule, mut status)) => decide(context, &mut join, &schedule, &mut status)?,
         None => None,
     };
+    if let Some((at, until)) = join.run.nominal_at().zip(join.wakes_until.take()) {
+        let later = at.plus(Millis(1))..=until;
+        joins::wake(context, join.tenant, &join.schedule, &later)?;
+    }
     match due_at {
-        Some(at) => store(context, join, at)?,
-        None => remove(context, join),
+        Some(at) => joins::store(context, join, at)?,
+        None => joins::remove(context, join),
     }
     Ok(true)
 }
@@ -63,94 +66,139 @@ fn decide(
     schedule: &Schedule,
     status: &mut ScheduleStatus,
 ) -> Result<Option<Timestamp>, Fault> {
-    let Some((parents, run_if)) = schedule.spec.rule.parents() else {
-        return Ok(None);
+    let has_lookups = context.has(feature::CHAIN_LOOKUPS);
+    join.is_inherited |= has_lookups && has_first_reported(join);
+    outcome::record_deferred(context, join, schedule, status)?;
+    let rule = &schedule.spec.rule;
+    if rule.parents().is_none() {
+        if join.backfill.is_some() {
+            return run(context, join, schedule, status, Vec::new());
+        }
+        return outcome::supersede(context, join, schedule, status).map(|()| None);
+    }
+    let prospects = parents::refresh(context, join, rule)?;
+    if prospects.is_window_open {
+        join.wakes_until = None;
+    }
+    if !join.is_inherited {
+        // An edit can put a parent first that has already reported, perhaps a time that is decided.
+        let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= status.cursor);
+        let is_coming = has_first_reported(join) || prospects.first == Prospect::Expected;
+        if is_decided || !is_coming {
+            return Ok(None);
+        }
+        join.is_inherited = has_lookups && has_first_reported(join);
+    }
+    let is_final = match join.parents.first() {
+        Some((_, ParentState::Skipped(_, count))) => *count != 1 || !rule.includes_upstream(),
+        _ => false,
     };
-    refresh(context, join, parents)?;
-    let is_first_skipped = match join.parents.first() {
-        Some((id, ParentState::Awaited)) if !may_still_run(context, join, id)? => return Ok(None),
-        first => matches!(first, Some((_, ParentState::Skipped(..)))),
-    };
-    if !is_first_skipped && let Some(pause) = next_look(context, join)? {
+    if !is_final && let Some(pause) = next_look(context, join, prospects) {
         return Ok(Some(context.now.plus(pause)));
     }
-    let Some(cause) = objection(join, run_if) else {
-        run(context, join, schedule, status)?;
-        join.skipped_at = None;
-        return Ok(planted("chain_runs_twice").then(|| context.now.plus(LOOK_MAX)));
+    let upstream = match rule.includes_upstream() && !is_final {
+        true => meets_upstream(context, join, rule)?,
+        false => None,
+    };
+    let run_if = rule.parents().map(|(_, run_if)| run_if).unwrap_or_default();
+    let Some(cause) = objection(join, run_if).filter(|_| upstream.is_none()) else {
+        return run(
+            context,
+            join,
+            schedule,
+            status,
+            upstream.unwrap_or_default(),
+        );
     };
     // While a parent can still be revived, its report must find this join and not open another.
-    let is_blocked = join
-        .parents
-        .iter()
-        .any(|(_, state)| *state == ParentState::Blocked);
-    let is_kept = !is_first_skipped && (is_blocked || cause.reason == ParentReason::Failed);
-    if join.skipped_at.is_none() {
-        join.skipped_at = Some(context.now);
-        skip(context, join, (schedule, status), (cause, is_kept))?;
+    let mut states = join.parents.iter().map(|(_, state)| state);
+    let is_first_skipped = matches!(states.clone().next(), Some(ParentState::Skipped(..)));
+    let can_change = states.any(|state| *state == ParentState::Blocked)
+        || cause.reason == ParentReason::Failed
+        || prospects.best == Prospect::Perhaps;
+    let is_kept = can_change && !is_first_skipped;
+    outcome::skip(context, join, (schedule, status), (cause, is_kept))?;
+    join.is_dormant = has_lookups;
+    match is_kept {
+        true => kept_until(context, join),
+        false => Ok(None),
     }
-    let until = join.skipped_at.map(|at| at.plus(WAIT));
-    Ok(until.filter(|until| is_kept && *until > context.now))
 }
 
-/// Matches the join to the schedule's present parents. An execution may have ended while its schedule was not a parent.
-fn refresh(context: &Context<'_>, join: &mut Join, parents: &[ScheduleId]) -> Result<(), Fault> {
-    let known = std::mem::take(&mut join.parents);
-    for parent in parents {
-        let state = match known.iter().find(|(id, _)| id == parent) {
-            Some((_, ParentState::Running(id)))
-                if !context
-                    .txn
-                    .contains(Family::Live, &keys::execution(join.tenant, id))? =>
-            {
-                ParentState::Awaited
-            }
-            Some((_, state)) => state.clone(),
-            None => ParentState::Awaited,
-        };
-        join.parents.push((parent.clone(), state));
+fn has_first_reported(join: &Join) -> bool {
+    let first = join.parents.first();
+    first.is_some_and(|(_, state)| *state != ParentState::Awaited)
+}
+
+fn run(
+    context: &mut Context<'_>,
+    join: &mut Join,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    failed_upstream: Vec<ParentRun>,
+) -> Result<Option<Timestamp>, Fault> {
+    let is_done = outcome::run(context, join, (schedule, status), failed_upstream)?;
+    let first = join.parents.first().map(|(_, state)| state);
+    join.has_run = is_done && matches!(first, Some(ParentState::Blocked | ParentState::Awaited));
+    join.skipped_at = join.has_run.then_some(context.now);
+    match is_done {
+        true if join.has_run => kept_until(context, join),
+        true => Ok(planted("chain_runs_twice").then(|| context.now.plus(LOOK_MAX))),
+        false => Ok(Some(context.now.plus(LOOK_MIN))),
     }
-    Ok(())
 }
 
 /// How long to wait before the next look; `None` if no parent is running or still to come.
-fn next_look(context: &Context<'_>, join: &Join) -> Result<Option<Millis>, Fault> {
-    let mut pause = None;
-    for (id, state) in join.awaited() {
-        if *state != ParentState::Awaited {
-            pause = Some(LOOK_MAX);
-        } else if may_still_run(context, join, id)? {
-            let age = context.now.since(join.created_at);
-            return Ok(Some(Millis(age.0 / 2).clamp(LOOK_MIN, LOOK_MAX)));
-        }
+fn next_look(context: &Context<'_>, join: &Join, prospects: Prospects) -> Option<Millis> {
+    if prospects.best == Prospect::Expected {
+        let age = context.now.since(join.created_at);
+        return Some(Millis(age.0 / 2).clamp(LOOK_MIN, LOOK_MAX));
     }
-    Ok(pause)
+    let mut states = join.parents.iter().map(|(_, state)| state);
+    let is_running = states.any(|state| matches!(state, ParentState::Running(_)));
+    is_running.then_some(LOOK_MAX)
 }
 
-/// Whether a parent that has reported nothing can still get an execution for the join's run.
-fn may_still_run(context: &Context<'_>, join: &Join, parent: &ScheduleId) -> Result<bool, Fault> {
-    if context.now.since(join.created_at) >= WAIT {
-        return Ok(false);
+/// When a skipped join is next looked at; `None` once no parent can be revived.
+fn kept_until(context: &Context<'_>, join: &Join) -> Result<Option<Timestamp>, Fault> {
+    let until = join.skipped_at.map(|at| at.plus(WAIT));
+    if until > Some(context.now) || !context.has(feature::CHAIN_LOOKUPS) {
+        return Ok(until.filter(|until| *until > context.now));
     }
-    let mut id = parent.clone();
-    for _ in 0..ANCESTORS_MAX {
-        let Some((schedule, status)) = schedules::load(context, join.tenant, &id)? else {
-            return Ok(false);
-        };
-        let Some(([first, ..], _)) = schedule.spec.rule.parents() else {
-            let both = status.next.zip(join.run.nominal_at());
-            return Ok(both.is_some_and(|(next, at)| next.nominal_at <= at));
-        };
-        let key = keys::join(join.tenant, &join.run.join_name(&id));
-        if context
-            .get::<Join>(Family::Live, &key)?
-            .is_some_and(|own| own.skipped_at.is_none())
+    // A replay that began in time can end later. Without this join, its time would get a second outcome.
+    for (id, state) in &join.parents {
+        if *state == ParentState::Blocked
+            && joins::find(context, join.tenant, id, &join.run)?.is_some()
         {
-            return Ok(true);
+            return Ok(Some(context.now.plus(LOOK_MAX)));
         }
-        id = first.clone();
     }
-    Ok(true)
+    Ok(None)
+}
+
+const fn has_failed(end: ExecutionState) -> bool {
+    matches!(end, ExecutionState::DeadLettered | ExecutionState::Expired)
+}
+
+/// Judges `run_if` by all runs upstream. If it is met, returns the runs that failed above the parents.
+fn meets_upstream(
+    context: &Context<'_>,
+    join: &Join,
+    rule: &RuleSpec,
+) -> Result<Option<Vec<ParentRun>>, Fault> {
+    let above = recorded::above_parents(context, join, rule)?;
+    let of_parents = join.parents.iter().filter_map(|(_, state)| match state {
+        ParentState::Ended(_, end) => Some(*end),
+        _ => None,
+    });
+    let mut ends = of_parents.chain(above.iter().map(|(_, end)| *end));
+    let is_met = match rule.parents() {
+        Some((_, RunIf::Failed)) => ends.any(has_failed),
+        Some((_, RunIf::Ended)) => ends.next().is_some(),
+        _ => false,
+    };
+    let failed = above.into_iter().filter(|(_, end)| has_failed(*end));
+    Ok(is_met.then(|| failed.map(|(run, _)| run).take(PARENTS.longest()).collect()))
 }
 
 /// Why the schedule must not run, once no parent is running or still to come.
@@ -171,7 +219,6 @@ fn objection(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
             }
         }
     }
-    let has_failed = |end| matches!(end, ExecutionState::DeadLettered | ExecutionState::Expired);
     match run_if {
         RunIf::Succeeded => {
             let (id, _) = ends
@@ -184,97 +231,4 @@ fn objection(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
         }
         RunIf::Failed | RunIf::Ended => None,
     }
-}
-
-/// Records that the schedule did not run because of a parent, and reports that to its own followers.
-fn skip(
-    context: &mut Context<'_>,
-    join: &Join,
-    (schedule, status): (&Schedule, &mut ScheduleStatus),
-    (cause, is_kept): (ParentSkip, bool),
-) -> Result<(), Fault> {
-    if is_kept {
-        let own = (join.tenant, &join.schedule);
-        report(context, own, &join.run, (&ParentState::Blocked, Opens::All))?;
-    }
-    let Some(at) = join.run.nominal_at() else {
-        return Ok(());
-    };
-    let mut record = SkipRecord::single(at, SkipReason::Superseded, None);
-    record.parent = Some(Box::new(cause));
-    if let Some((_, ParentState::Skipped(to, count))) = join.parents.first() {
-        (record.to, record.count) = (*to, *count);
-    }
-    if !is_kept {
-        note_skip(context, schedule, &record)?;
-    }
-    status.parent_skips = status.parent_skips.saturating_add(record.count);
-    context.feed_schedule("skipped", schedule, Some(record.word()));
-    context
-        .effects
-        .push(Effect::NoteGroup(GroupEvent::ParentSkips(record.count)));
-    let key = skips::key_of(context.now, schedule, &record);
-    let incarnation = schedule.incarnation;
-    context.put(
-        Family::History,
-        key,
-        &LedgerRow::Skipped {
-            incarnation,
-            record,
-        },
-    )?;
-    schedules::store_status(context, schedule, status)
-}
-
-/// Runs the schedule, unless its own pause, overlap policy or quota prevents that.
-fn run(
-    context: &mut Context<'_>,
-    join: &Join,
-    schedule: &Schedule,
-    status: &mut ScheduleStatus,
-) -> Result<(), Fault> {
-    let nominal_at = join.run.nominal_at();
-    if let Some((skipped_at, at)) = join.skipped_at.zip(nominal_at) {
-        // The new outcome replaces the skip.
-        let record = SkipRecord::single(at, SkipReason::Superseded, None);
-        context.delete(
-            Family::History,
-            skips::key_of(skipped_at, schedule, &record),
-        );
-        shift(&mut status.parent_skips, -1)?;
-    }
-    let mut links = Links::of_schedule(&schedule.spec).unwrap_or_default();
-    for (id, state) in &join.parents {
-        if let ParentState::Ended(execution, _) = state {
-            links.parents.push(ParentRun {
-                schedule: id.clone(),
-                execution: execution.clone(),
-            });
-        }
-    }
-    if let ChainRun::Manual(root) = &join.run {
-        links.started_by = Some(root.clone());
-    }
-    let new = NewRun {
-        nominal_at,
-        cause: nominal_at.map_or(Cause::Triggered, |_| Cause::Due),
-        due_at: context.now,
-        links: Some(links),
-    };
-    let started = match status.state {
-        ScheduleState::Active => steps::start(context, schedule, status, new)?,
-        _ => Err((SkipReason::Paused, None)),
-    };
-    if let (Err((reason, blocker)), Some(at)) = (started, nominal_at) {
-        // Parents end in any order, so a range of skips could enclose a time that runs.
-        status.last_skip = None;
-        skips::record(
-            context,
-            schedule,
-            status,
-            &SkipRecord::single(at, reason, blocker),
-        )?;
-        status.last_skip = None;
-    }
-    schedules::store_status(context, schedule, status)
 }

@@ -27,10 +27,6 @@ impl Resident {
     }
 }
 
-fn parents(rule: &RuleSpec) -> &[ScheduleId] {
-    rule.parents().map_or(&[], |(parents, _)| parents)
-}
-
 /// Checks that the schedule `id` may get `rule`.
 ///
 /// # Errors
@@ -41,7 +37,7 @@ pub(crate) fn check(
     id: &ScheduleId,
     rule: &RuleSpec,
 ) -> Result<(), Refusal> {
-    let parents = parents(rule);
+    let parents = rule.parent_ids();
     if parents.is_empty() {
         return Ok(());
     }
@@ -127,7 +123,7 @@ fn change(
     edit: impl Fn(&mut BTreeSet<ScheduleId>) -> bool,
 ) -> Result<(), Fault> {
     let tenant = schedule.tenant;
-    for parent in parents(&schedule.spec.rule) {
+    for parent in schedule.spec.rule.parent_ids() {
         let (name, key) = ((tenant, parent.clone()), keys::followers(tenant, parent));
         let mut row = context
             .state

@@ -1,5 +1,7 @@
 //! Schedules that run after other schedules.
 
+mod crossing;
+
 use crate::reader::lists::{Listing, Size};
 use crate::testkit::{TENANT, World, a_follower, a_put, minute, plan, skip, submission};
 use punctual_base::ids::{ExecutionId, ScheduleId};
@@ -145,7 +147,7 @@ fn a_revived_parent_gives_no_second_outcome_where_another_parent_is_missing() {
     world.advance(Millis::days(3));
     world.replayed(&first, false);
     run_all(&mut world, &["a", "b"]);
-    assert_eq!(ledger(&world, "c"), ["1 parent_skipped"]);
+    assert_eq!(ledger(&world, "c"), ["1 parent_missing"]);
     world.advance(Millis(CHAIN_WAIT_MS.max));
     world.settle();
     assert_eq!(joins(&world), 0);

@@ -1,6 +1,7 @@
 //! Lines: where ready executions wait for a worker, and where they are parked while their concurrency key is full.
 
 use super::{Context, Counted, shift};
+use crate::batches::host_deadlines;
 use crate::gates::{Gate, Subject};
 use punctual_base::fault::Fault;
 use punctual_base::ids::QueueNo;
@@ -27,7 +28,7 @@ impl Context<'_> {
         execution.next_attempt_at = None;
         execution.line_at = Some(line_at);
         execution.parked = self.key_is_full(execution) && self.may_park(execution);
-        execution.due_key = execution.ready_deadline().map(|deadline| {
+        execution.due_key = host_deadlines::next_look(self, execution)?.map(|deadline| {
             let id = execution.id.as_str();
             self.arm(execution.tenant, DueKind::StartDeadline, id, deadline)
         });

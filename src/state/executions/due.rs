@@ -1,6 +1,7 @@
 //! Executions whose time has come, the alarms of schedules, and the steps of batches and chains.
 
 use crate::apply::{Apply, Verdict};
+use crate::batches::host_deadlines;
 use crate::context::{Context, Counted};
 use crate::finishing::{self, Final};
 use crate::notices::alarm;
@@ -9,6 +10,7 @@ use crate::resident::Resident;
 use crate::{batches, chains, dependencies};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::batch::STEP_MEMBERS;
 use punctual_model::command::executions::ProcessDue;
@@ -92,20 +94,35 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
                 None => ripen(context, execution)?,
             }
         }
-        (ExecutionState::Ready, DueKind::StartDeadline) => {
-            let has_time = execution
-                .total_deadline()
-                .is_none_or(|end| end > context.now);
-            let end = match execution.started_at {
-                None => not_started(),
-                Some(_) if execution.host().is_some() && has_time => not_started(),
-                Some(_) => out_of_time(),
-            };
-            finishing::finish(context, execution, end)?;
-        }
+        (ExecutionState::Ready, DueKind::StartDeadline) => time_out(context, execution)?,
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+/// Ends a ready execution at its deadline. The timer of a host's job also fires earlier, and is then set again.
+fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
+    let is_strict_host = execution.host().is_some() && context.has(feature::HOST_RUN_GUARANTEES);
+    let look_at = host_deadlines::next_look(context, &mut execution)?;
+    if is_strict_host && look_at > Some(context.now) {
+        let (tenant, id) = (execution.tenant, &execution.id);
+        let owner = (tenant, DueKind::StartDeadline, id.as_str());
+        context.rearm(owner, &mut execution.due_key, look_at);
+        return context.put(Family::Live, keys::execution(tenant, id), &execution);
+    }
+    let has_time = execution
+        .total_deadline()
+        .is_none_or(|end| end > context.now);
+    let end = match execution.started_at {
+        None => not_started(),
+        // The job itself may have taken the host down, so the host counts as failed and not as missed.
+        Some(_) if is_strict_host && has_time => {
+            Final::plain(ExecutionState::DeadLettered, FinalReason::StartTimeout)
+        }
+        Some(_) if execution.host().is_some() && has_time => not_started(),
+        Some(_) => out_of_time(),
+    };
+    finishing::finish(context, execution, end)
 }
 
 const fn not_started() -> Final {

@@ -76,7 +76,7 @@ pub(crate) fn replay(
     (force, traceparent): (bool, Option<String>),
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let schedule = schedule_of(context, &done.execution)?;
-    let created = match may_run_again(context, &done.execution, schedule.as_ref())? {
+    let created = match may_run_again(context, &done.execution, schedule.as_ref(), force)? {
         Ok(()) => run_again(context, &done, force, traceparent)?,
         Err(refusal) => Err(refusal),
     };
@@ -110,8 +110,9 @@ fn may_run_again(
     context: &Context<'_>,
     dead: &Execution,
     schedule: Option<&(Schedule, ScheduleStatus)>,
+    force: bool,
 ) -> Result<Result<(), Refusal>, Fault> {
-    if let Err(refusal) = host_runs::check_replay(context, dead)? {
+    if let Err(refusal) = host_runs::check_replay(context, dead, force)? {
         return Ok(Err(refusal));
     }
     if let Some(unique) = &dead.unique_key {

@@ -54,13 +54,17 @@ impl Apply for SubmitExecution {
             && let Some(known) = by_chosen_id(context, tenant, id, self.fingerprint)?
         {
             known?;
+            batches::check_stand_in(context, tenant, self.batch.as_ref(), id)??;
             return Ok(submitted(Written::Existing, tenant, id.clone()));
         }
         let (replaced, behind) = match by_unique_key(context, tenant, self)? {
             Taken::Free => (None, None),
             Taken::Started(after) => (None, Some(after)),
             Taken::Refused(refusal) => return Err(refusal.into()),
-            Taken::Existing(id) => return Ok(submitted(Written::Existing, tenant, id)),
+            Taken::Existing(id) => {
+                batches::check_stand_in(context, tenant, self.batch.as_ref(), &id)??;
+                return Ok(submitted(Written::Existing, tenant, id));
+            }
             Taken::Replaceable(former, after) => (Some(*former), after),
         };
         let links = match &self.batch {

@@ -1,20 +1,95 @@
-//! Nominal times of the past that somebody wants to run, again or for the first time.
+//! Backfills: runs of past scheduled times that a request asks for.
+//!
+//! A backfill runs whether or not its schedule is paused, and moves no cursor. Where the rule would skip a run because of an
+//! overlap or a quota, a backfill waits.
 
 use super::overlap;
 use crate::apply::{Apply, Verdict};
+use crate::chains::{joins, recorded};
 use crate::context::Context;
-use crate::executions::{self, NewExecution};
+use crate::executions::{self, NewExecution, submit::submitted};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
-use crate::schedules;
-use punctual_base::ids::TenantNo;
+use crate::{quotas, schedules};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::limits::CHAIN_REACH;
+use punctual_base::time::Timestamp;
+use punctual_base::width;
 use punctual_model::batch::Links;
-use punctual_model::command::operations::BackfillOccurrence;
-use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::chain::{BackfillOptions, ChainRun, Join};
+use punctual_model::command::operations::{BackfillChain, BackfillOccurrence};
+use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::policy::{Overlap, OverlapPolicy};
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 
-/// Creates an execution beside the schedule's rule, paused or not: it counts as open, and moves no cursor.
+/// Rejects a run that must wait for another execution of its schedule.
+fn check_overlap(
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    options: BackfillOptions,
+) -> Result<(), Refusal> {
+    let own = schedule.spec.overlap;
+    let policy = match options.overlap.unwrap_or(own.policy) {
+        Overlap::Allow => Overlap::Allow,
+        // A backfill has no deadline, so it neither buffers nor cancels anything.
+        _ => Overlap::Skip,
+    };
+    let judged = overlap::judge(OverlapPolicy { policy, ..own }, status);
+    judged
+        .map(drop)
+        .map_err(|blocker| Refusal::Overlap { blocker })
+}
+
+/// Creates the execution of a past time, and writes the schedule's status.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn create(
+    context: &mut Context<'_>,
+    (schedule, status): (&Schedule, &mut ScheduleStatus),
+    (nominal_at, options): (Timestamp, BackfillOptions),
+    links: Option<Box<Links>>,
+) -> Result<Result<ExecutionId, Refusal>, Fault> {
+    if let Err(refusal) = check_overlap(schedule, status, options) {
+        return Ok(Err(refusal));
+    }
+    // As a replay, a run on every host leaves out the hosts that succeeded.
+    let replay_of = match options.skip_succeeded && schedule.spec.each.is_some() {
+        true => recorded::unsuccessful(context, schedule.tenant, &schedule.id, nominal_at)?,
+        false => None,
+    };
+    let mut template = schedule.spec.template.clone();
+    template.priority = template.priority.saturating_sub(1);
+    let new = NewExecution {
+        tenant: schedule.tenant,
+        queue: schedule.queue,
+        id: None,
+        occurrence: Some(OccurrenceRef {
+            schedule: schedule.id.clone(),
+            incarnation: schedule.incarnation,
+            generation: schedule.generation,
+            nominal_at: Some(nominal_at),
+        }),
+        cause: Cause::Backfill,
+        template,
+        due_at: context.now,
+        unique_key: None,
+        traceparent: None,
+        fingerprint: 0,
+        replay_of,
+        buffered: false,
+        awaited: None,
+    };
+    let created = executions::create_linked(context, new, links)?;
+    if let Ok(execution) = &created {
+        schedules::take_on(context, schedule, status, execution.clone());
+        schedules::store_status(context, schedule, status)?;
+    }
+    Ok(created)
+}
+
 impl Apply for BackfillOccurrence {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -28,48 +103,78 @@ impl Apply for BackfillOccurrence {
         let tenant = context.tenant(&self.tenant)?;
         let found = schedules::load(context, tenant, &self.id)?;
         let found = found.filter(|(schedule, _)| schedule.incarnation == self.incarnation);
-        let Some((schedule, mut status)) = found else {
-            return Err(Refusal::ScheduleNotFound.into());
+        let (schedule, mut status) = found.ok_or(Refusal::ScheduleNotFound)?;
+        let options = BackfillOptions {
+            overlap: self.overlap,
+            skip_succeeded: self.skip_succeeded,
         };
-        let own = schedule.spec.overlap;
-        let policy = match self.overlap.unwrap_or(own.policy) {
-            Overlap::Allow => Overlap::Allow,
-            // Whatever the policy does with what comes too early: here nothing has to come yet.
-            _ => Overlap::Skip,
-        };
-        if let Err(blocker) = overlap::judge(OverlapPolicy { policy, ..own }, &status) {
-            return Err(Refusal::Overlap { blocker }.into());
-        }
-        let mut template = schedule.spec.template.clone();
-        template.priority = template.priority.saturating_sub(1);
-        let new = NewExecution {
-            tenant,
-            queue: schedule.queue,
-            id: None,
-            occurrence: Some(OccurrenceRef {
-                schedule: schedule.id.clone(),
-                incarnation: schedule.incarnation,
-                generation: schedule.generation,
-                nominal_at: Some(self.nominal_at),
-            }),
-            cause: Cause::Backfill,
-            template,
-            due_at: context.now,
-            unique_key: None,
-            traceparent: None,
-            fingerprint: 0,
-            replay_of: None,
-            buffered: false,
-            awaited: None,
-        };
-        let execution =
-            executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;
-        schedules::take_on(context, &schedule, &mut status, execution.clone());
-        schedules::store_status(context, &schedule, &status)?;
-        Ok(Outcome::Submitted {
-            written: Written::Created,
-            tenant,
-            execution,
-        })
+        let (wanted, links) = (
+            (self.nominal_at, options),
+            Links::of_schedule(&schedule.spec),
+        );
+        let execution = create(context, (&schedule, &mut status), wanted, links)??;
+        Ok(submitted(Written::Created, tenant, execution))
     }
+}
+
+/// Opens a join for each chained schedule, and then starts the schedules that have no parents.
+impl Apply for BackfillChain {
+    fn weight(&self) -> usize {
+        self.runs.len()
+    }
+
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        for (id, _) in &self.runs {
+            rows.schedule(self.tenant(rows.state), id);
+        }
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = context.tenant(&self.tenant)?;
+        let others = width::to_u64(self.runs.len().saturating_sub(1));
+        quotas::within(Quota::ChainBackfill, CHAIN_REACH.max, others)?;
+        let mut runs = Vec::new();
+        for (id, at) in &self.runs {
+            let found = schedules::load(context, tenant, id)?;
+            let (schedule, status) = found.ok_or(Refusal::Superseded)?;
+            // Checking the children too keeps the backfill from getting far ahead of them.
+            check_overlap(&schedule, &status, self.options)?;
+            executions::room_for(context, tenant, Some(schedule.queue), None)?;
+            runs.push((schedule, *at));
+        }
+        runs.sort_by_key(|(schedule, _)| schedule.spec.rule.parents().is_none());
+        for (schedule, at) in &runs {
+            let mut status = schedules::load_status(context, schedule)?;
+            let (wanted, links) = ((*at, self.options), Links::of_schedule(&schedule.spec));
+            let is_started = schedule.spec.rule.parents().is_none()
+                && create(context, (schedule, &mut status), wanted, links)?.is_ok();
+            if !is_started {
+                wait_in_join(context, schedule, wanted)?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// Opens the join of a backfill, unless the schedule already waits to run this time.
+fn wait_in_join(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    (at, options): (Timestamp, BackfillOptions),
+) -> Result<(), Fault> {
+    let run = ChainRun::At(at);
+    if let Some(former) = joins::find(context, schedule.tenant, &schedule.id, &run)? {
+        let is_own = former.incarnation == schedule.incarnation;
+        if is_own && former.is_inherited && former.skipped_at.is_none() {
+            return Ok(());
+        }
+        joins::remove(context, former);
+    }
+    let mut join = Join::new(schedule, run, context.now);
+    (join.is_inherited, join.backfill) = (true, Some(options));
+    joins::store(context, join, context.now)
 }

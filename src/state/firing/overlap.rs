@@ -8,12 +8,14 @@
 //! 3. Nothing gives way before the new execution is there, so a refusal changes nothing.
 
 use super::skips;
+use crate::batches::host_runs;
 use crate::context::Context;
 use crate::finishing::{self, Final};
 use crate::{cancel, executions, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::width;
+use punctual_model::command::executions::CancelMode;
 use punctual_model::execution::{CancelRequest, Cause, Execution, ExecutionState, FinalReason};
 use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipReason, SkipRecord};
@@ -93,13 +95,13 @@ fn stop_running(
     let wanted = running(status).filter(|id| !is_asked(id));
     let wanted: Vec<ExecutionId> = wanted.take(STOPPED_AT_ONCE).cloned().collect();
     for id in wanted {
-        if context.state.lease(tenant, &id).is_none() {
-            displace(context, schedule, status, &id)?;
-            continue;
-        }
         let mut execution = row(context, tenant, &id)?;
         execution.cancel.get_or_insert_with(|| request(context));
-        cancel::ask(context, &execution)?;
+        if context.state.lease(tenant, &id).is_some() {
+            cancel::ask(context, &execution)?;
+        } else if !host_runs::stop(context, &execution, CancelMode::Request)? {
+            displace(context, schedule, status, &id)?;
+        }
     }
     Ok(())
 }

@@ -197,13 +197,9 @@ fn happened<'a>(told: &mut Event<'a>, news: &News<'a>, notify: &Notify) -> Strin
         News::Released => "is released".to_owned(),
         News::Skipped(record) => {
             told.nominal_at = Some(record.from.to_string());
-            told.reason = Some(record.reason.as_str());
+            told.reason = Some(record.word());
             told.count = Some(record.count);
-            let (reason, from, to) = (
-                record.reason.as_str(),
-                readable(record.from),
-                readable(record.to),
-            );
+            let (reason, from, to) = (record.word(), readable(record.from), readable(record.to));
             match record.count {
                 1 => format!("did not run at {from}: {reason}"),
                 n => format!("did not run {n} times from {from} to {to}: {reason}"),

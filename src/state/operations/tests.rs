@@ -321,6 +321,7 @@ fn a_backfill_stands_beside_what_ran_and_keeps_to_the_overlap_policy() {
             incarnation,
             nominal_at: at,
             overlap,
+            skip_succeeded: false,
         })
     };
     let alone = Some(Overlap::Skip);

@@ -1,16 +1,17 @@
 //! Point reads of batches, chains and hosts.
 
 use super::{Found, Reader};
-use crate::history::first_rows;
+use crate::history::{first_row, first_rows};
 use crate::resident::read;
 use crate::{batches, hosts};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_base::limits::PARENT_RESULTS_BYTES;
+use punctual_base::limits::{CHAIN_REACH, PARENT_RESULTS_BYTES};
 use punctual_model::batch::{BatchId, FollowUp, FollowUps, JobBatch};
 use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::host::Host;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
 /// Replays of replays that are followed to find an execution's dependencies.
@@ -40,6 +41,20 @@ impl Reader<'_> {
         batches::find(self.store, tenant, id)
     }
 
+    /// Up to `max` batches of a tenant that cannot create an execution, oldest first.
+    pub fn blocked_batches(&self, tenant: TenantNo, max: usize) -> Result<Vec<JobBatch>, Fault> {
+        let (prefix, mut found) = (keys::of_tenant(keys::BLOCKED_BATCH, tenant), Vec::new());
+        let mut range = KeyRange::prefix(&prefix);
+        while found.len() < max
+            && let Some((key, _)) = first_row(self.store, Family::Live, &range)?
+        {
+            let own = [&[keys::BATCH], key.get(1..).unwrap_or_default()].concat();
+            found.extend(read(self.store, Family::Live, &own)?);
+            range.from = [key, vec![0]].concat();
+        }
+        Ok(found)
+    }
+
     /// The follow-ups of a batch, in the order of [`JobBatch::follow_ups`].
     pub fn follow_ups(&self, tenant: TenantNo, id: &BatchId) -> Result<Vec<FollowUp>, Fault> {
         let row: Option<FollowUps> = read(self.store, Family::Live, &keys::follow_ups(tenant, id))?;
@@ -64,6 +79,23 @@ impl Reader<'_> {
     pub fn joins(&self, tenant: TenantNo, id: &ScheduleId, max: usize) -> Result<Vec<Join>, Fault> {
         let all = KeyRange::prefix(&keys::join(tenant, &format!("{id}@")));
         first_rows(self.store, (&all, Direction::Backward), max)
+    }
+
+    /// The schedule whose rule gives `id` its times: itself, or the topmost of its first parents.
+    pub fn time_source(
+        &self,
+        tenant: TenantNo,
+        id: &ScheduleId,
+    ) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {
+        let mut found = self.schedule(tenant, id)?;
+        for _ in 0..CHAIN_REACH.max {
+            let parents = found.as_ref().map(|(row, _)| row.spec.rule.parent_ids());
+            match parents.and_then(<[_]>::first) {
+                Some(first) => found = self.schedule(tenant, first)?,
+                None => return Ok(found),
+            }
+        }
+        Ok(None)
     }
 
     /// The hosts of one tenant, or those whose workers serve all tenants, by name.

@@ -51,6 +51,8 @@ impl Group {
             blocked: None,
             due_key: None,
             labels: command.labels.clone(),
+            blocked_since: None,
+            kept_until: None,
         };
         Self {
             row,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::executions::{Name, New};
 use super::firing::ledger_key;
 use super::{DAYS_30, Model, Planned, Record, class_bucket};
-use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::after::RunIf;
 use punctual_model::batch::Links;
@@ -116,19 +116,7 @@ impl Model {
                 .status
                 .cursor;
             let is_its_time = run.nominal_at().is_none_or(|at| at > cursor);
-            let new = (may_open && is_its_time).then(|| Join {
-                tenant: TenantNo(tenant),
-                schedule: child.id.clone(),
-                incarnation: child.incarnation,
-                run: run.clone(),
-                parents: all
-                    .iter()
-                    .map(|id| (id.clone(), ParentState::Awaited))
-                    .collect(),
-                created_at: self.now,
-                skipped_at: None,
-                due_key: None,
-            });
+            let new = (may_open && is_its_time).then(|| Join::new(&child, run.clone(), self.now));
             let Some(mut join) = self.joins.get(&name).cloned().or(new) else {
                 continue;
             };

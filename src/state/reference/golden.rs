@@ -1,6 +1,6 @@
 //! Bytes that must be read for ever: in `tests/golden`, `values.txt` and `commands.txt` hold format 1, which is written no
-//! more. `values2.txt` and `commands2.txt` hold format 2 up to feature level 2. Those files are released and never change.
-//! `values3.txt` and `commands3.txt` hold what needs level 3. [`shape_tests`] keeps the types.
+//! more. `values2.txt` and `commands2.txt` hold format 2 up to feature level 2, and those with a 3 what needs level 3.
+//! All these are released and never change. `values4.txt` and `commands4.txt` hold what needs level 4. [`shape_tests`] keeps the types.
 //!
 //! A line is `kind version hex debug`: the bytes of one stored value (or of a batch of one command) and what they mean.
 //! Decoding must give that meaning, whatever fields were added since, and encoding the same bytes (in format 2). A new
@@ -54,13 +54,13 @@ const SHAPES_MAX: usize = 8;
 /// Larger values are left out: they say nothing new.
 const BYTES_MAX: usize = 900;
 /// The highest feature level of a release. Only lines above it are written.
-const RELEASED_LEVEL: u16 = 2;
-/// Values and commands in the present format, up to [`RELEASED_LEVEL`].
-const RELEASED_VALUES: &str = "values2.txt";
-const RELEASED_COMMANDS: &str = "commands2.txt";
+const RELEASED_LEVEL: u16 = 3;
+/// Values and commands in the present format, each file with its highest level.
+const RELEASED_VALUES: [(&str, u16); 2] = [("values2.txt", 2), ("values3.txt", 3)];
+const RELEASED_COMMANDS: [(&str, u16); 2] = [("commands2.txt", 2), ("commands3.txt", 3)];
 /// Values and commands above [`RELEASED_LEVEL`].
-const VALUES: &str = "values3.txt";
-const COMMANDS_FILE: &str = "commands3.txt";
+const VALUES: &str = "values4.txt";
+const COMMANDS_FILE: &str = "commands4.txt";
 
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../tests", "golden", name]
@@ -263,6 +263,32 @@ fn collect_values(store: &MemStore, values: &mut Collected) {
     }
 }
 
+/// Random values of each type, for the fields and kinds that no history reaches.
+fn collect_samples(values: &mut Collected, commands: &mut Collected) {
+    for seed in 0..100 {
+        let mut sampler = punctual_base::record::testing::Sampler::new(seed);
+        for (kind, version, _) in KINDS.iter().copied() {
+            let bytes =
+                with_stored!(kind, Row => value::encode::<Row>(&sampler.value().expect("a value")));
+            let (meaning, bytes) = reread(kind, &bytes.expect("encodes"));
+            let line = Line {
+                kind,
+                version,
+                bytes,
+                meaning,
+            };
+            values.add(value_level(&line), line);
+        }
+        let sample = |kind: &u16| codec::sample(*kind, &mut sampler).expect("a known kind");
+        let batch = Batch {
+            proposed_at: punctual_base::time::Timestamp::EPOCH,
+            term: 1,
+            commands: codec::KINDS.iter().map(sample).collect(),
+        };
+        collect_commands(&batch, commands);
+    }
+}
+
 #[test]
 #[ignore = "writes lines for kinds that have none"]
 fn golden_files_are_written() {
@@ -296,25 +322,7 @@ fn golden_files_are_written() {
         }
         collect_values(&store, &mut values);
     }
-    // No history holds the rows of providers.
-    let released = lines(RELEASED_VALUES);
-    for (kind, version, _) in KINDS.iter().copied() {
-        let is_released = released.iter().any(|line| line.kind == kind);
-        for seed in 0..100 {
-            if !is_released && values.lines.get(&kind).is_none_or(Vec::is_empty) {
-                let mut sampler = punctual_base::record::testing::Sampler::new(seed);
-                let bytes = with_stored!(kind, Row => value::encode::<Row>(&sampler.value().expect("a value")));
-                let (meaning, bytes) = reread(kind, &bytes.expect("encodes"));
-                let line = Line {
-                    kind,
-                    version,
-                    bytes,
-                    meaning,
-                };
-                values.add(value_level(&line), line);
-            }
-        }
-    }
+    collect_samples(&mut values, &mut commands);
     fs::create_dir_all(file("")).expect("a directory");
     let head = "# kind version hex meaning; written by `cargo test -p punctual-state golden -- --ignored`\n";
     for (name, collected) in files.into_iter().zip([values, commands]) {
@@ -322,17 +330,22 @@ fn golden_files_are_written() {
     }
 }
 
+fn with_newest<const N: usize>(
+    released: [(&'static str, u16); N],
+    newest: &'static str,
+) -> impl Iterator<Item = &'static str> {
+    released.into_iter().map(|(name, _)| name).chain([newest])
+}
+
 #[test]
 fn every_kind_has_golden_bytes() {
-    let values = [RELEASED_VALUES, VALUES].into_iter().flat_map(lines);
+    let values = with_newest(RELEASED_VALUES, VALUES).flat_map(lines);
     let values: BTreeSet<(u16, u8)> = values.map(|l| (l.kind, l.version)).collect();
     for (kind, version, name) in KINDS {
         let present = values.contains(&(*kind, *version));
         assert!(present, "{name} has no golden value");
     }
-    let commands = [RELEASED_COMMANDS, COMMANDS_FILE]
-        .into_iter()
-        .flat_map(lines);
+    let commands = with_newest(RELEASED_COMMANDS, COMMANDS_FILE).flat_map(lines);
     let commands: BTreeSet<u16> = commands.map(|l| l.kind).collect();
     assert_eq!(commands, codec::KINDS.iter().copied().collect());
 }
@@ -340,11 +353,15 @@ fn every_kind_has_golden_bytes() {
 /// Otherwise a mixed cluster would reject a request that the older release accepts.
 #[test]
 fn released_bytes_need_no_newer_level() {
-    for line in lines(RELEASED_VALUES) {
-        assert!(value_level(&line) <= RELEASED_LEVEL, "{}", line.meaning);
+    for (name, level) in RELEASED_VALUES {
+        for line in lines(name) {
+            assert!(value_level(&line) <= level, "{}", line.meaning);
+        }
     }
-    for line in lines(RELEASED_COMMANDS) {
-        assert!(command_level(&line) <= RELEASED_LEVEL, "{}", line.meaning);
+    for (name, level) in RELEASED_COMMANDS {
+        for line in lines(name) {
+            assert!(command_level(&line) <= level, "{}", line.meaning);
+        }
     }
 }
 
@@ -353,14 +370,10 @@ fn golden_bytes_keep_their_meaning() {
     type Reread = fn(&Line) -> (String, Vec<u8>);
     let value: Reread = |line| reread(line.kind, &line.bytes);
     let batch: Reread = |line| reread_batch(&line.bytes);
-    for (name, reread, is_present) in [
-        ("values.txt", value, false),
-        ("commands.txt", batch, false),
-        (RELEASED_VALUES, value, true),
-        (RELEASED_COMMANDS, batch, true),
-        (VALUES, value, true),
-        (COMMANDS_FILE, batch, true),
-    ] {
+    let first = [("values.txt", value, false), ("commands.txt", batch, false)];
+    let values = with_newest(RELEASED_VALUES, VALUES).map(|name| (name, value, true));
+    let commands = with_newest(RELEASED_COMMANDS, COMMANDS_FILE).map(|name| (name, batch, true));
+    for (name, reread, is_present) in first.into_iter().chain(values).chain(commands) {
         let lines = lines(name);
         let is_new = [VALUES, COMMANDS_FILE].contains(&name);
         let least = if is_new { 1 } else { 50 };

@@ -221,6 +221,7 @@ impl Model {
             OperationItem::Resume(c) => self.resume(c),
             OperationItem::Delete(c) => self.delete_schedule(c),
             OperationItem::Backfill(c) => self.backfill(c),
+            OperationItem::BackfillChain(_) => panic!("histories have no backfill of a chain"),
             OperationItem::Update(c) => self.update(c),
         }
     }

@@ -3,7 +3,7 @@
 use super::{answer, disarm, follow, follow_anew, leads_on, load, seen, store, target};
 use crate::almanac;
 use crate::apply::{Apply, Verdict};
-use crate::chains::followers;
+use crate::chains::{self, edits, followers};
 use crate::checks;
 use crate::context::Context;
 use crate::firing::{overlap, skips, steps};
@@ -19,7 +19,9 @@ use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::command::schedules::{Plan, PutSchedule, STEPS_MAX, Step};
 use punctual_model::execution::Cause;
 use punctual_model::policy::Overlap;
-use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{
+    GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus, SkipReason,
+};
 use punctual_store::{Family, keys};
 
 /// Creates or replaces a schedule.
@@ -230,6 +232,9 @@ fn replace(
     followers::add(context, &schedule)?;
     for record in &command.dropped {
         skips::record(context, former, &mut status, record)?;
+        if record.reason == SkipReason::Superseded && context.has(feature::CHAIN_LOOKUPS) {
+            chains::report_skip(context, former, record)?;
+        }
     }
     steps::decide(context, former, &mut status, kept)?;
     if schedule.spec.overlap.policy == Overlap::Allow {
@@ -240,9 +245,19 @@ fn replace(
         take_along(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
-    follow_anew(context, &schedule, &mut status, &command.plan);
+    let cursor = edits::cursor(context, (former, &schedule), &status, command.plan.cursor);
+    follow_anew(
+        context,
+        &schedule,
+        &mut status,
+        &Plan {
+            cursor,
+            ..command.plan
+        },
+    );
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
+    edits::follow_rule(context, (former, &schedule), cursor)?;
     if queue != former.queue {
         context.move_schedule(former.queue, queue, schedule.tenant)?;
     }

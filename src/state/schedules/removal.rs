@@ -1,21 +1,25 @@
 //! The end of a schedule, by a person or by its own `keep_for`.
 
-use super::{answer, disarm, load, target};
+use super::{answer, disarm, load, store_status, target};
 use crate::almanac;
 use crate::apply::{Apply, Verdict};
 use crate::chains::followers;
 use crate::checks;
 use crate::context::Context;
+use crate::control::{self, Registry};
 use crate::finishing::{self, Final};
 use crate::notices::alarm;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
+use punctual_base::time::Millis;
 use punctual_model::command::Expect;
 use punctual_model::command::executions::CancelExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{DeleteSchedule, RemoveSchedule};
+use punctual_model::due::DueKind;
 use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
@@ -23,6 +27,8 @@ use punctual_store::{Family, keys};
 /// Weight of a deletion that cancels open executions. There may be 1,000, but a command heavier than the share of an entry that
 /// is kept for requests could wait for ever on a busy leader.
 const OPEN_WEIGHT: usize = 250;
+/// How often a completed schedule checks whether it is still managed.
+const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 
 /// Deletes a schedule and ends its buffered executions. Its history stays, and so do its other open executions unless
 /// `cancel_open` is set. One that was created by this very entry answers `Superseded`: a later schedule of the name would have
@@ -71,6 +77,8 @@ impl Apply for DeleteSchedule {
 }
 
 /// Removes a completed schedule whose time to be kept has passed. No audit record: nobody asked for it now.
+///
+/// A managed schedule stays. Otherwise an edit of its manifest would create it again, and run its past time again.
 impl Apply for RemoveSchedule {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         Some(self.tenant)
@@ -81,7 +89,7 @@ impl Apply for RemoveSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let Some((schedule, status)) = load(context, self.tenant, &self.id)? else {
+        let Some((schedule, mut status)) = load(context, self.tenant, &self.id)? else {
             return Err(Refusal::Superseded.into());
         };
         let ScheduleState::Completed { at } = status.state else {
@@ -91,10 +99,26 @@ impl Apply for RemoveSchedule {
         if schedule.incarnation != self.incarnation || !is_over {
             return Err(Refusal::Superseded.into());
         }
+        if context.has(feature::LASTING_COMPLETION) && is_managed(context, &schedule)? {
+            disarm(context, &schedule, &mut status);
+            let at = context.now.plus(MANAGED_CHECK_EVERY);
+            let id = self.id.as_str();
+            status.due_key = Some(context.arm(self.tenant, DueKind::Removal, id, at));
+            store_status(context, &schedule, &status)?;
+            return Ok(Outcome::Done);
+        }
         erase(context, &schedule, status)?;
         context.feed_schedule("removed", &schedule, None);
         Ok(Outcome::Done)
     }
+}
+
+fn is_managed(context: &Context<'_>, schedule: &Schedule) -> Result<bool, Fault> {
+    let Some(tenant) = context.state.tenants.get(&schedule.tenant) else {
+        return Ok(false);
+    };
+    let name = control::schedule(&tenant.id, &schedule.id);
+    Ok(Registry(&context.txn).resource(&name)?.is_some())
 }
 
 /// Removes every row of a schedule but its ledger: at most 3 and one for each earlier definition. Ends its buffered

@@ -47,7 +47,7 @@ pub(crate) fn a_follower(id: &str, parents: &[&str], run_if: RunIf) -> PutSchedu
         .map(|id| ScheduleId::new(id).expect("a name"))
         .collect();
     let mut put = a_put(id);
-    put.spec.rule = RuleSpec::new(When::After { schedules, run_if });
+    put.spec.rule = RuleSpec::new(When::after(schedules, run_if));
     put.plan = plan(START, None);
     put
 }
@@ -69,10 +69,10 @@ fn id_in(outcome: Outcome) -> ExecutionId {
 }
 
 impl World {
-    /// At the feature level of batches, chains and hosts.
+    /// At the newest feature level.
     pub(crate) fn with_groups() -> Self {
         let mut world = Self::new();
-        world.raise_level(3);
+        world.raise_level(punctual_base::record::LEVEL);
         world
     }
 

@@ -12,8 +12,9 @@ use punctual_model::schedule::Schedule;
 use punctual_store::{Family, keys};
 
 /// The first bytes of their keys in `live`.
-pub(super) const TAGS: [u8; 5] = [
+pub(super) const TAGS: [u8; 6] = [
     keys::BATCH,
+    keys::BLOCKED_BATCH,
     keys::MEMBER,
     keys::FOLLOW_UPS,
     keys::JOIN,
@@ -98,6 +99,15 @@ impl Check<'_> {
             != batch.next_step().is_some()
         {
             self.problem(name, "the batch's due index entry does not match its state");
+        }
+        let index = self
+            .view
+            .get(Family::Live, &keys::blocked_batch(tenant, id))?;
+        if index.is_some() != batch.blocked_since.is_some() {
+            self.problem(
+                name,
+                "the index of blocked batches does not match the batch's state",
+            );
         }
         let follow_ups: Option<FollowUps> =
             self.read(Family::Live, &keys::follow_ups(tenant, id))?;

@@ -12,6 +12,8 @@ pub const BATCH: u8 = b'B';
 pub const MEMBER: u8 = b'b';
 /// First byte of a batch's follow-ups in `live`.
 pub const FOLLOW_UPS: u8 = b'F';
+/// First byte of an entry in the index of blocked batches, in `live`.
+pub const BLOCKED_BATCH: u8 = b'k';
 /// First byte of a join in `live`.
 pub const JOIN: u8 = b'W';
 /// First byte of a host in `live`.
@@ -33,6 +35,12 @@ pub fn followers(tenant: TenantNo, parent: &ScheduleId) -> Vec<u8> {
 #[must_use]
 pub fn batch(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(BATCH, tenant, id.as_str())
+}
+
+/// `live`: marks a batch that cannot create an execution. The value is empty.
+#[must_use]
+pub fn blocked_batch(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
+    named(BLOCKED_BATCH, tenant, id.as_str())
 }
 
 /// `live`: a batch's follow-ups.

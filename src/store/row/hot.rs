@@ -100,6 +100,7 @@ impl Hot for ScheduleStatus {
             state, open, recent, skipped, last_skip, buffered, told, days, ran,
             cursor: _, next: _, due_key: _, created_count: _, failures_in_row: _, succeeded: _, dead_lettered: _, cancelled: _,
             expired: _, catching_up: _, alarm: _, succeeded_at: _, offset: _, basis: _, parent_skips: _,
+            decided_until: _,
         } = self;
         let is_plain = *state == ScheduleState::Active && last_skip.is_none();
         let names = texts(recent.iter().map(|it| Some(execution_name(it))));

@@ -11,9 +11,16 @@ use punctual_wire::{self as wire, limits, v1};
 pub fn after(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<When> {
     let place = at.key("after_schedules");
     let Some(names) = &body.after_schedules else {
-        if body.run_if.is_some() {
-            let detail = "is valid only with after_schedules; name the parent schedules there, or remove run_if";
-            issues.add(&at.key("run_if"), "invalid", detail);
+        let options = [
+            ("run_if", body.run_if.is_some()),
+            ("parents_within", body.parents_within.is_some()),
+            ("include_upstream", body.include_upstream == Some(true)),
+        ];
+        for (name, _) in options.iter().filter(|(_, is_given)| *is_given) {
+            let detail = format!(
+                "is valid only with after_schedules; name the parent schedules there, or remove {name}"
+            );
+            issues.add(&at.key(name), "invalid", detail);
         }
         return None;
     };
@@ -28,9 +35,21 @@ pub fn after(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<Wh
         schedules.extend(schedule_name(issues, &place, name));
     }
     reject_times(issues, &at.key("rule"), &body.rule);
+    let (run_if, include_upstream) = (
+        body.run_if.unwrap_or_default(),
+        body.include_upstream == Some(true),
+    );
+    if include_upstream && run_if == wire::RunIf::Succeeded {
+        let detail =
+            "needs run_if \"failed\" or \"ended\"; set one of them, or remove include_upstream";
+        issues.add(&at.key("include_upstream"), "contradiction", detail);
+    }
+    let window = |span| issues.span(&at.key("parents_within"), span, &limits::PARENTS_WITHIN_MS);
     Some(When::After {
         schedules,
-        run_if: body.run_if.unwrap_or_default(),
+        run_if,
+        within: body.parents_within.map(window),
+        include_upstream,
     })
 }
 

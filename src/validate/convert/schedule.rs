@@ -51,7 +51,7 @@ pub fn definition(
         schedule_id, tenant: owner, description, kind, queue, payload, http, priority, concurrency_key, labels, requires,
         key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
         // Read above.
-        after_schedules: _, run_if: _, each: _, max_parallel: _, max_failures: _,
+        after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
         // Set by the server. The caller checks `revision`.
         incarnation: _, generation: _, revision: _, status: _,
     } = body.into();
@@ -297,6 +297,8 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
         notify: Some(told.unwrap_or_default()),
         after_schedules: parents.map(|(names, _)| names.iter().map(ToString::to_string).collect()),
         run_if: parents.map(|(_, run_if)| run_if),
+        parents_within: spec.rule.parents_within().map(Into::into),
+        include_upstream: spec.rule.includes_upstream().then_some(true),
         each: each.map(|_| host::LABEL.to_owned()),
         max_parallel: each.and_then(|each| each.max_parallel),
         max_failures: each.and_then(|each| each.max_failures),

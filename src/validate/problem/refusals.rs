@@ -10,6 +10,7 @@ use punctual_model::execution::ExecutionState;
 
 const NO_TENANT: &str = "the tenant does not exist; create it with PUT /v1/tenants/{tenant}";
 const NO_OPERATION: &str = "the operation does not exist; finished operations are kept for 30 days";
+const HOSTS_UNKNOWN: &str = "it is no longer known on which hosts the run succeeded; replay it with force to run it on every host";
 const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
 
 impl From<Refusal> for Error {
@@ -35,6 +36,11 @@ impl From<Refusal> for Error {
             Refusal::TenantDeleting { operation } => return deleting(operation),
             Refusal::ScheduleCycle { path } => return cycle(&path),
             Refusal::BatchClosed { state } => return closed(state),
+            Refusal::HostOutcomesExpired => (Code::BatchClosed, HOSTS_UNKNOWN),
+            Refusal::NotAMember { holder } => {
+                let why = "has this id or unique key and is not in the batch, so the batch could not wait for it; use another key, or submit the job without the batch";
+                return blocked(Code::UniqueKeyHeld, &holder, why);
+            }
             Refusal::BatchNotFound => (Code::BatchNotFound, NO_BATCH),
             Refusal::TenantNotFound => (Code::TenantNotFound, NO_TENANT),
             Refusal::QueueNotFound => (Code::QueueNotFound, "the queue does not exist"),
@@ -217,6 +223,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         Quota::Dependents => (Code::QuotaReached, "execution"),
         Quota::BatchMembers => (Code::QuotaReached, "batch"),
         Quota::Followers => (Code::QuotaReached, "parent schedule"),
+        Quota::ChainBackfill => (Code::QuotaReached, "chain"),
         Quota::Tenants
         | Quota::FollowedSchedules
         | Quota::Queues

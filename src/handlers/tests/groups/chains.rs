@@ -213,6 +213,16 @@ async fn invalid_definitions_get_an_error_that_names_the_fix() {
             "use \"host\"",
         ),
         (
+            json!({"rule": daily, "parents_within": "1h"}),
+            "/parents_within",
+            "only with after_schedules",
+        ),
+        (
+            json!({"after_schedules": ["a"], "include_upstream": true}),
+            "/include_upstream",
+            "needs run_if",
+        ),
+        (
             json!({"rule": daily, "max_parallel": 2}),
             "/max_parallel",
             "remove max_parallel",

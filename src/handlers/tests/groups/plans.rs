@@ -75,3 +75,18 @@ async fn a_plan_with_a_cycle_or_an_unknown_parent_is_rejected() {
         "/manifests/1/spec/after_schedules/0"
     );
 }
+
+#[tokio::test]
+async fn a_plan_warns_of_parents_that_never_meet() {
+    let admin = Person::admin().await;
+    for (hour, is_warned) in [(4, true), (3, false)] {
+        let child = with(after("c", "a"), "spec.after_schedules", json!(["a", "b"]));
+        let plan = admin
+            .plan(json!([job("a", 3), job("b", hour), child]), &[])
+            .await;
+        assert_eq!(
+            plan["warnings"].to_string().contains("parents_never_meet"),
+            is_warned
+        );
+    }
+}

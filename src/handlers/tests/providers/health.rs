@@ -8,7 +8,7 @@ fn native() -> Value {
 }
 
 impl Site {
-    /// Waits for the feature level at which run history is recorded.
+    /// Waits for the newest feature level.
     pub(super) async fn current(manifests: Value) -> Self {
         let site = Self::with(manifests).await;
         let node = &site.admin.0;
@@ -17,7 +17,7 @@ impl Site {
             .replica
             .resident()
             .cluster
-            .has(feature::PROVIDER_HEALTH)
+            .has(feature::LASTING_COMPLETION)
         {
             node.cluster.pass(100).await;
         }
@@ -151,6 +151,68 @@ async fn a_move_keeps_the_old_job_until_a_native_run_has_succeeded() {
     site.run_native("complete").await;
     site.pass(35).await;
     assert!(site.jobs.is_empty());
+}
+
+#[tokio::test]
+async fn a_move_keeps_the_old_job_while_the_native_runs_are_skipped() {
+    for is_by_quota in [true, false] {
+        let mut site = Site::current(json!([job("a", "one")])).await;
+        site.work(0).await;
+        let tenant = "/v1/tenants/default";
+        if is_by_quota {
+            let waiting = json!({"kind": "k", "delay": "30d"});
+            site.admin
+                .ask("POST", &format!("{tenant}/executions"), waiting)
+                .await
+                .must(201);
+            site.admin
+                .ask("PUT", tenant, json!({"open_executions_max": 1}))
+                .await
+                .must(200);
+        } else {
+            site.admin
+                .ask("POST", &format!("{tenant}:pause"), json!({}))
+                .await
+                .must(200);
+        }
+        site.admin.apply(json!([native()]), &[]).await;
+        for _ in 0..20 {
+            site.pass(35).await;
+        }
+        assert_eq!(site.jobs["a"]["enabled"], false);
+    }
+}
+
+#[tokio::test]
+async fn an_edit_of_its_manifest_does_not_run_a_finished_job_again() {
+    let path = "/v1/tenants/default/schedules/a";
+    for (days, is_deleted) in [(0, false), (8, false), (0, true)] {
+        let once = |description: &str| {
+            let spec = json!({"rule": {"at": "2020-01-01T00:00:00Z"}, "description": description});
+            json!([{"kind": "Schedule", "name": "default/a", "spec": spec}])
+        };
+        let mut site = Site::current(json!([])).await;
+        site.admin.apply(once("first"), &[]).await;
+        site.pass(1).await;
+        site.admin.apply(once("while it runs"), &[]).await;
+        site.run_native("complete").await;
+        site.pass(1 + days * 86_400).await;
+        assert_eq!(site.admin.get(path).await["status"]["state"], "completed");
+        if is_deleted {
+            let forced = format!("{path}?force=true&reason=test");
+            site.admin
+                .ask("DELETE", &forced, Value::Null)
+                .await
+                .must(204);
+        }
+        site.admin.apply(once("done"), &[]).await;
+        site.pass(1).await;
+        let queue = site
+            .admin
+            .get("/v1/tenants/default/executions?state=ready")
+            .await;
+        assert_eq!(queue["items"], json!([]));
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The set of hosts, and runs on every host.
 
+mod crossing;
+
 use crate::testkit::{LEASE, TENANT, World, a_follower, a_host, a_put, queue_id};
 use punctual_base::ids::{ExecutionId, Kind};
 use punctual_base::limits::HOSTS;
@@ -28,7 +30,12 @@ fn note(world: &mut World, workers: Vec<HostWorker>) -> Outcome {
 
 /// The hosts `a`, `b` and `c`, and a schedule `s` that runs on each and notifies of failures.
 fn fleet(each: EachHost) -> World {
-    let mut world = World::with_groups();
+    fleet_at(punctual_base::record::LEVEL, each)
+}
+
+fn fleet_at(level: u16, each: EachHost) -> World {
+    let mut world = World::new();
+    world.raise_level(level);
     note(&mut world, ["a", "b", "c"].map(a_host).into());
     let mut put = a_put("s");
     put.spec.each = Some(each);
@@ -131,16 +138,16 @@ fn absent_hosts_are_missed_and_named_in_one_notification() {
         world.advance(START_WITHIN);
         world.settle();
     }
-    assert_eq!(world.batch(&run).counts.expired, 2);
+    assert_eq!(world.batch(&run).counts.expired, 1);
     assert_eq!(
         world.must_have_ended(&run).execution.state,
-        ExecutionState::Expired
+        ExecutionState::DeadLettered
     );
     let notifications = world.all_open();
     assert_eq!(notifications.len(), 1);
     let text = String::from_utf8_lossy(&notifications[0].template.payload);
     assert!(
-        text.contains("did not succeed: 1 of 3 hosts succeeded; missed: b, c"),
+        text.contains("1 of 3 hosts succeeded; failed: c; missed: b"),
         "{text}"
     );
 }

@@ -195,7 +195,7 @@ fn put(model: &Model, (no, tenant): (u32, &TenantId), dice: &mut Dice) -> Comman
             RunIf::Failed,
             RunIf::Ended,
         ]);
-        spec.rule = RuleSpec::new(When::After { schedules, run_if });
+        spec.rule = RuleSpec::new(When::after(schedules, run_if));
         plan.next = None;
     }
     if !dice.once_in(3) {

@@ -58,6 +58,7 @@ fn create(dice: &mut Dice) -> CreateOperation {
                 to: Timestamp::EPOCH.plus(Millis(60_000)),
                 overlap: None,
                 skip_succeeded: dice.once_in(2),
+                chain: false,
             }),
             ramp: Millis(*dice.pick(&[0, 60_000])),
             changes: dice.maybe(|dice| ScheduleChanges {

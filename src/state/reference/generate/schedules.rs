@@ -99,6 +99,7 @@ pub(super) fn backfill(model: &Model, dice: &mut Dice) -> BackfillOccurrence {
         incarnation: if dice.once_in(9) { known + 1 } else { known },
         nominal_at: model.now.minus(Millis(*dice.pick(&[0, 60_000, 9_000_000]))),
         overlap: dice.maybe(|dice| *dice.pick(&[Overlap::Allow, Overlap::Skip])),
+        skip_succeeded: false,
     }
 }
 

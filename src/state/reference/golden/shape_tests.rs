@@ -1,5 +1,5 @@
-//! The shapes of all stored and logged types, one line for each struct and variant. `tests/golden/shapes.txt` holds the released
-//! shapes and never changes; `shapes3.txt` holds the lines that differ at feature level 3.
+//! The shapes of all stored and logged types, one line for each struct and variant. `tests/golden/shapes.txt` holds the shapes
+//! up to feature level 2. `shapes3.txt` and `shapes4.txt` hold the lines that differ at those levels. Only the last file changes.
 //!
 //! Types only grow, and what grew has a row in [`ADDED`], by which old bytes are read: a field that was moved, renamed,
 //! retyped or forgotten there fails here. `cargo test -p punctual-state golden -- --ignored` writes the file, never against that rule.
@@ -16,8 +16,9 @@ use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
 use punctual_model::control::PlanStatus;
 
-const RELEASED_SHAPES: &str = "shapes.txt";
-const SHAPES: &str = "shapes3.txt";
+/// Newest first, so that the first line of each name is its latest released shape.
+const RELEASED_SHAPES: [&str; 2] = ["shapes3.txt", "shapes.txt"];
+const SHAPES: &str = "shapes4.txt";
 /// Values looked at for each type, and outcomes, whose variants lie deeper: enough to see all of them.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
@@ -56,7 +57,7 @@ fn is_unreleased(word: &str) -> bool {
 
 /// The shapes that differ from the released ones. Fails unless they only grew.
 fn grown() -> Vec<String> {
-    let (released, mut now) = (kept(RELEASED_SHAPES), present());
+    let (released, mut now) = (RELEASED_SHAPES.map(kept).concat(), present());
     assert_eq!(broken(&released, &now), Vec::<String>::new());
     now.retain(|line| !released.contains(line));
     now
@@ -103,15 +104,15 @@ fn shapes_are_written() {
 fn only_marked_growth_is_growth() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
-    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@3/B::C=0/B::D=1@3/E@3 z:u8@3"] {
+    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@4/B::C=0/B::D=1@4/E@4 z:u8@4"] {
         assert!(broken(&then, &lines(good)).is_empty(), "{good}");
     }
     for bad in [
         "A x:u8 y:u8/B::C=0",
-        "A x:u8 y:?u8@2/B::C=0",
-        "A y:?u8@3 x:u8/B::C=0",
+        "A x:u8 y:?u8@3/B::C=0",
+        "A y:?u8@4 x:u8/B::C=0",
         "A x:u16/B::C=0",
-        "A x:u8/B::D=0@3/B::C=1",
+        "A x:u8/B::D=0@4/B::C=1",
         "A x:u8",
         "A x:u8/B::C=0/E z:u8",
     ] {

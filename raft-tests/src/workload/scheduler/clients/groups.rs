@@ -85,7 +85,7 @@ fn schedules() -> Vec<(&'static str, ScheduleSpec)> {
     let children = CHAIN.iter().map(|(id, parents, run_if)| {
         let schedules = parents.iter().map(|id| name(ScheduleId::new(id))).collect();
         let run_if = *run_if;
-        (*id, spec(When::After { schedules, run_if }))
+        (*id, spec(When::after(schedules, run_if)))
     });
     let mut on_hosts = spec(grid(Millis(3_000)));
     on_hosts.template.kind = name(Kind::new(ON_HOSTS));

@@ -1,0 +1,195 @@
+//! The endpoint that starts a backfill of one schedule or of a chain.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::operations::began_reply;
+use punctual_api::Api;
+use punctual_api::actions;
+use punctual_api::call::Call;
+use punctual_api::reads::{self, schedule_rows};
+use punctual_api::reply::Reply;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_calendar::Compiled;
+use punctual_leader::operations::{Count, count_times};
+use punctual_model::operation::{BackfillRange, OperationAction, Selection};
+use punctual_model::schedule::Schedule;
+use punctual_state::history::class_for;
+use punctual_state::reader::lists::Listing;
+use punctual_state::resident::Resident;
+use punctual_validate::convert::operation::{Care, spec};
+use punctual_validate::convert::policy::overlap_kind;
+use punctual_validate::issues::{At, Issues};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits, v1};
+
+pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let wire::Fields::<v1::Backfill> {
+        from,
+        to,
+        overlap,
+        chain,
+        reason,
+        rate,
+        ramp,
+        canary,
+        max_failed,
+    } = call.body::<v1::Backfill>()?.into();
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let (from, to) = (from.0, to.0);
+    let now = api.leader.now().shown();
+    if to > now {
+        let detail =
+            format!("is in the future: it is {now} now, and a backfill covers only past times");
+        issues.add(&root.key("to"), "in_the_future", detail);
+    }
+    if from >= to {
+        issues.add(&root.key("from"), "invalid", "is not before /to");
+    }
+    let care = Care {
+        rate,
+        ramp,
+        canary,
+        max_failed,
+    };
+    let (tenant, id) = (call.tenant()?, call.schedule()?);
+    let selection = Selection {
+        schedule: Some(id.clone()),
+        ..Selection::default()
+    };
+    let mut wanted = spec(&mut issues, OperationAction::Backfill, selection, care);
+    issues.finish()?;
+    let range = BackfillRange {
+        from,
+        to,
+        overlap: overlap.map(overlap_kind),
+        skip_succeeded: call.flag("skip_succeeded")?,
+        chain: chain.unwrap_or_default(),
+    };
+    wanted.range = Some(range);
+    let (row, _) = schedule_rows(&api.state(&call), &tenant, &id)?;
+    wanted.selection.queue = api
+        .state(&call)
+        .queue_name(row.queue)
+        .map(ToString::to_string);
+    let (no, source) = (row.tenant, api.state(&call).time_source(row.tenant, &id)?);
+    let schedules = match range.chain {
+        true => chain_of(&api, &call, row)?,
+        false => vec![check_has_times(row)?],
+    };
+    for row in schedules.iter().filter(|_| range.skip_succeeded) {
+        check_successes_are_kept(&api.state(&call), row, from, now)?;
+    }
+    let detail = "the schedule has no times, because a first parent above it does not exist; create that parent";
+    let (source, status) = source.ok_or_else(|| Error::new(Code::InvalidRequest, detail))?;
+    let rule = reads::compile(&api, &call, &tenant, (&source, &status))?;
+    let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
+    let found = found.await?;
+    let purpose = api.purpose(&call, reason)?;
+    let done =
+        actions::operations::begin_operation(&api, &call, &tenant, (wanted, &found), &purpose);
+    began_reply(&api, &call, &done.await?, found)
+}
+
+/// Rejects the backfill of a chained schedule by itself.
+fn check_has_times(row: Schedule) -> Result<Schedule, Error> {
+    let Some(parent) = row.spec.rule.parent_ids().first() else {
+        return Ok(row);
+    };
+    let detail = format!(
+        "the schedule runs after {parent} and has no times of its own; set \"chain\": true (--chain) to backfill it after its \
+         parents"
+    );
+    Err(Error::new(Code::InvalidRequest, detail))
+}
+
+/// The schedules that the backfill of a chain can run: `named`, its descendants, and all their ancestors. The caller must be
+/// able to access each of them.
+fn chain_of(api: &Api, call: &Call, named: Schedule) -> Result<Vec<Schedule>, Error> {
+    let tenant = named.tenant;
+    let mut found = BTreeMap::from([(named.id.clone(), named)]);
+    for is_upwards in [false, true] {
+        let mut left: Vec<ScheduleId> = found.keys().cloned().collect();
+        while let Some(row) = left.pop().and_then(|id| found.get(&id)) {
+            let reader = api.state(call);
+            let next = match is_upwards {
+                true => row.spec.rule.parent_ids().to_vec(),
+                false => reader.followers_of(tenant, &row.id),
+            };
+            for id in next {
+                let row = reader.schedule(tenant, &id)?;
+                let Some((row, _)) = row.filter(|_| !found.contains_key(&id)) else {
+                    continue;
+                };
+                if !call.rights.reaches_work_in(&reader, row.queue) {
+                    let detail = "the chain has a schedule in a queue that the token cannot access; use a token for all its queues";
+                    return Err(Error::new(Code::QueueNotAllowed, detail));
+                }
+                found.insert(id.clone(), row);
+                left.push(id);
+            }
+            let most = limits::CHAIN_REACH.longest();
+            if found.len() > most {
+                let detail = format!(
+                    "the chain has more than {most} schedules; backfill it from a schedule further down"
+                );
+                return Err(Error::new(Code::InvalidRequest, detail));
+            }
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
+/// Rejects a range in which a time may have succeeded although history no longer says so: it would run again.
+fn check_successes_are_kept(
+    resident: &Resident,
+    row: &Schedule,
+    from: Timestamp,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let kept = class_for(
+        resident,
+        (row.tenant, row.queue),
+        wire::ExecutionState::Succeeded,
+    )
+    .span();
+    let earliest = now.minus(kept);
+    let mut issues = Issues::default();
+    if from.max(row.created_at.shown()) < earliest {
+        let detail = format!(
+            "is too early for skip_succeeded: successful executions are kept for {}, so it is not known which times before \
+             {earliest} succeeded; start later than that, or backfill the older times without skip_succeeded",
+            wire::Span::from(kept)
+        );
+        issues.add(&At::Root.key("from"), "invalid", detail);
+    }
+    issues.finish()
+}
+
+/// Counts the times that a backfill would run. Blocks on the disk.
+fn count_backfill(
+    api: &Api,
+    (tenant, id): (TenantNo, &ScheduleId),
+    rule: &Compiled,
+    range: BackfillRange,
+) -> Result<Count, Error> {
+    let most = limits::BACKFILL_TIMES.max;
+    let all = count_times(rule, range, &BTreeSet::new(), most);
+    let mut issues = Issues::default();
+    if all.matched > most {
+        let detail = format!(
+            "is too early: the range has more than {most} scheduled times; split it into several backfills"
+        );
+        issues.add(&At::Root.key("from"), "too_long", detail);
+    }
+    issues.finish()?;
+    // A time of a chain is visited even if the named schedule has succeeded, because others may not have.
+    if !range.skip_succeeded || range.chain {
+        return Ok(all);
+    }
+    let left_out =
+        Listing::of(&api.replica).succeeded_or_open(tenant, id, &(range.from..range.to))?;
+    Ok(count_times(rule, range, &left_out, most))
+}

@@ -1,0 +1,142 @@
+//! Brings what a join knows of its parents up to date, and finds out whether it must wait for them.
+
+use super::recorded::{self, Times};
+use super::{WAIT, joins};
+use crate::context::Context;
+use crate::schedules;
+use punctual_base::fault::Fault;
+use punctual_base::feature;
+use punctual_base::ids::ScheduleId;
+use punctual_base::rule::RuleSpec;
+use punctual_base::time::Millis;
+use punctual_model::chain::{Join, ParentState};
+use punctual_model::execution::ExecutionState;
+use punctual_model::schedule::ScheduleState;
+use punctual_store::{Direction, Family, keys};
+
+/// Ancestors that are asked whether a parent will still run. Beyond them, the join waits.
+const ANCESTORS_MAX: usize = 64;
+
+/// Whether a parent that has reported nothing can still get an execution for a join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Prospect {
+    Never,
+    /// It is paused and may catch up, or the join has waited as long as it may.
+    Perhaps,
+    Expected,
+}
+
+/// The prospects of the parents that a join has no run of.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Prospects {
+    pub(super) first: Prospect,
+    /// The best one, including that of the first parent.
+    pub(super) best: Prospect,
+    /// A parent can still run within the join's window, and so within the windows of all later joins.
+    pub(super) is_window_open: bool,
+}
+
+/// Matches the join to the schedule's present parents, and looks up those that have not reported.
+pub(super) fn refresh(
+    context: &Context<'_>,
+    join: &mut Join,
+    rule: &RuleSpec,
+) -> Result<Prospects, Fault> {
+    let mut prospects = Prospects {
+        first: Prospect::Never,
+        best: Prospect::Never,
+        is_window_open: false,
+    };
+    let known = std::mem::take(&mut join.parents);
+    let parents = rule.parent_ids().iter();
+    for (position, parent) in parents.enumerate() {
+        let reported = known.iter().find(|(id, _)| id == parent);
+        let mut state = reported.map_or(ParentState::Awaited, |(_, state)| state.clone());
+        // The execution may have ended while its schedule was not a parent.
+        if let ParentState::Running(id) = &state
+            && !context
+                .txn
+                .contains(Family::Live, &keys::execution(join.tenant, id))?
+        {
+            state = ParentState::Awaited;
+        }
+        let at = join.run.nominal_at();
+        let times = at.map(|at| recorded::parent_times(rule, position, &(at..=at)));
+        let is_window = at.is_some() && rule.parent_window(position) > Millis::ZERO;
+        let is_settled = matches!(state, ParentState::Ended(_, ExecutionState::Succeeded));
+        if state == ParentState::Awaited || (is_window && !is_settled) {
+            let prospect = prospect(context, join, parent, times.as_ref())?;
+            // A time that the first parent did not report to this join was decided before, or is not the schedule's.
+            let may_look_up =
+                context.has(feature::CHAIN_LOOKUPS) && (position > 0 || join.is_inherited);
+            if prospect == Prospect::Expected {
+                state = ParentState::Awaited;
+                prospects.is_window_open |= is_window;
+            } else if let Some(times) = times.filter(|_| may_look_up) {
+                state = recorded::latest(context, join.tenant, parent, &times)?.unwrap_or(state);
+            }
+            if state == ParentState::Awaited {
+                prospects.best = prospects.best.max(prospect);
+                prospects.first = if position == 0 {
+                    prospect
+                } else {
+                    prospects.first
+                };
+            }
+        }
+        join.parents.push((parent.clone(), state));
+    }
+    Ok(prospects)
+}
+
+/// `times` is `None` in a manually triggered run.
+fn prospect(
+    context: &Context<'_>,
+    join: &Join,
+    parent: &ScheduleId,
+    times: Option<&Times>,
+) -> Result<Prospect, Fault> {
+    let is_overdue = context.now.since(join.created_at) >= WAIT;
+    let found = prospect_by_rules(context, join, parent, times)?;
+    Ok(match found {
+        Prospect::Expected if !is_overdue => found,
+        _ if context.has(feature::CHAIN_LOOKUPS) => found.min(Prospect::Perhaps),
+        _ => Prospect::Never,
+    })
+}
+
+/// Follows the first parents up to the schedule that has its own times.
+fn prospect_by_rules(
+    context: &Context<'_>,
+    join: &Join,
+    parent: &ScheduleId,
+    times: Option<&Times>,
+) -> Result<Prospect, Fault> {
+    let (tenant, mut id) = (join.tenant, parent.clone());
+    for _ in 0..ANCESTORS_MAX {
+        let Some((schedule, status)) = schedules::load(context, tenant, &id)? else {
+            return Ok(Prospect::Never);
+        };
+        let first = schedule.spec.rule.parent_ids().first();
+        let own = match times {
+            Some(times) => joins::among(context, tenant, &id, times, Direction::Backward)?,
+            None => joins::find(context, tenant, &id, &join.run)?,
+        };
+        let will_run = |own: &Join| first.is_some() || own.backfill.is_some();
+        if own.is_some_and(|own| own.skipped_at.is_none() && will_run(&own)) {
+            return Ok(Prospect::Expected);
+        }
+        let Some(first) = first else {
+            let is_paused = matches!(status.state, ScheduleState::Paused(_));
+            return Ok(match times.map(|times| *times.end()) {
+                Some(end) if status.next.is_some_and(|next| next.nominal_at <= end) => {
+                    Prospect::Expected
+                }
+                Some(end) if is_paused && status.cursor < end => Prospect::Perhaps,
+                _ => Prospect::Never,
+            });
+        };
+        id = first.clone();
+    }
+    Ok(Prospect::Expected)
+}
