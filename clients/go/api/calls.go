@@ -219,6 +219,10 @@ type Backfill struct {
 	// Number of executions to create first. The backfill continues when each of them has been attempted.
 	Canary *int64 `json:"canary,omitempty"`
 
+	// Also run the schedules that follow this one, each after its parents. Any parent without a successful run for that
+	// time runs first. Required for a schedule with `after_schedules`.
+	Chain *bool `json:"chain,omitempty"`
+
 	// Start of the range (inclusive).
 	From time.Time `json:"from"`
 
@@ -933,8 +937,8 @@ type CompleteLeases struct {
 
 // Concern: A problem that needs attention.
 type Concern struct {
-	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
-	// sync state.
+	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
+	// `awaiting_approval`, or a sync state.
 	Condition string `json:"condition"`
 
 	// Number of affected executions, resources or plans. 0 if it is not known.
@@ -943,7 +947,7 @@ type Concern struct {
 	// A human-readable description.
 	Detail string `json:"detail"`
 
-	// Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself.
+	// Name of the group, schedule, queue, operation, provider, channel, batch or host; empty for the cluster itself.
 	ID string `json:"id"`
 
 	// The kind of thing that `id` names.
@@ -2708,6 +2712,9 @@ type ParentResult struct {
 	// The parent's execution.
 	ExecutionID string `json:"execution_id"`
 
+	// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
+	Expired bool `json:"expired"`
+
 	// The result that its worker returned.
 	Result json.RawMessage `json:"result"`
 
@@ -4139,6 +4146,10 @@ type Schedule struct {
 	// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
 	Incarnation *int64 `json:"incarnation,omitempty"`
 
+	// With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+	// skipped then does not prevent the run. Default: only the parents count.
+	IncludeUpstream *bool `json:"include_upstream,omitempty"`
+
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
@@ -4165,6 +4176,9 @@ type Schedule struct {
 
 	// What to do when an occurrence comes while an execution is open.
 	Overlap *OverlapPolicy `json:"overlap,omitempty"`
+
+	// From 1ms to 7d.
+	ParentsWithin *Span `json:"parents_within,omitempty"`
 
 	// What to do with a one-time instant in the past.
 	Past *PastPolicy `json:"past,omitempty"`
@@ -4297,6 +4311,10 @@ type SchedulePatch struct {
 	// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
 	Incarnation *int64 `json:"incarnation,omitempty"`
 
+	// With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+	// skipped then does not prevent the run. Default: only the parents count.
+	IncludeUpstream *bool `json:"include_upstream,omitempty"`
+
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
@@ -4323,6 +4341,9 @@ type SchedulePatch struct {
 
 	// What to do when an occurrence comes while an execution is open.
 	Overlap *OverlapPolicy `json:"overlap,omitempty"`
+
+	// From 1ms to 7d.
+	ParentsWithin *Span `json:"parents_within,omitempty"`
 
 	// What to do with a one-time instant in the past.
 	Past *PastPolicy `json:"past,omitempty"`

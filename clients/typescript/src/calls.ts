@@ -190,6 +190,11 @@ export interface AuditRecord {
 export interface Backfill {
   /** Number of executions to create first. The backfill continues when each of them has been attempted. */
   canary?: number | null;
+  /**
+   * Also run the schedules that follow this one, each after its parents. Any parent without a successful run for that
+   * time runs first. Required for a schedule with `after_schedules`.
+   */
+  chain?: boolean | null;
   /** Start of the range (inclusive). */
   from: Instant;
   /** The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never. */
@@ -747,15 +752,15 @@ export interface CompleteLeases {
 /** A problem that needs attention. */
 export interface Concern {
   /**
-   * In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
-   * sync state.
+   * In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
+   * `awaiting_approval`, or a sync state.
    */
   condition: string;
   /** Number of affected executions, resources or plans. 0 if it is not known. */
   count: number;
   /** A human-readable description. */
   detail: string;
-  /** Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself. */
+  /** Name of the group, schedule, queue, operation, provider, channel, batch or host; empty for the cluster itself. */
   id: string;
   /** The kind of thing that `id` names. */
   object: ConcernObject;
@@ -2159,6 +2164,8 @@ export interface Overview {
 export interface ParentResult {
   /** The parent's execution. */
   execution_id: string;
+  /** Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true. */
+  expired: boolean;
   /** The result that its worker returned. */
   result: Json;
   /** The parent schedule; `null` for an execution in `after`. */
@@ -3266,6 +3273,11 @@ export interface Schedule {
   http?: HttpCall | null;
   /** Distinguishes the schedule from an earlier schedule with the same name. Set by the server. */
   incarnation?: number | null;
+  /**
+   * With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+   * skipped then does not prevent the run. Default: only the parents count.
+   */
+  include_upstream?: boolean | null;
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
@@ -3284,6 +3296,8 @@ export interface Schedule {
   on_completed?: OnCompleted | null;
   /** What to do when an occurrence comes while an execution is open. */
   overlap?: OverlapPolicy | null;
+  /** From 1ms to 7d. */
+  parents_within?: Span | null;
   /** What to do with a one-time instant in the past. */
   past?: PastPolicy | null;
   /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */
@@ -3395,6 +3409,11 @@ export interface SchedulePatch {
   http?: HttpCall | null;
   /** Distinguishes the schedule from an earlier schedule with the same name. Set by the server. */
   incarnation?: number | null;
+  /**
+   * With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+   * skipped then does not prevent the run. Default: only the parents count.
+   */
+  include_upstream?: boolean | null;
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
@@ -3413,6 +3432,8 @@ export interface SchedulePatch {
   on_completed?: OnCompleted | null;
   /** What to do when an occurrence comes while an execution is open. */
   overlap?: OverlapPolicy | null;
+  /** From 1ms to 7d. */
+  parents_within?: Span | null;
   /** What to do with a one-time instant in the past. */
   past?: PastPolicy | null;
   /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */

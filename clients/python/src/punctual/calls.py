@@ -186,6 +186,7 @@ class AuditRecord(TypedDict):
 # already ran run again, unless the request has `skip_succeeded=true`.
 Backfill = TypedDict("Backfill", {
     "canary": "NotRequired[int | None]",
+    "chain": "NotRequired[bool | None]",
     "from": "Instant",
     "max_failed": "NotRequired[int | None]",
     "overlap": "NotRequired[Overlap | None]",
@@ -722,15 +723,15 @@ class Concern(TypedDict):
     """A problem that needs attention."""
 
     condition: str
-    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
-    sync state.
+    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
+    `awaiting_approval`, or a sync state.
     """
     count: int
     """Number of affected executions, resources or plans. 0 if it is not known."""
     detail: str
     """A human-readable description."""
     id: str
-    """Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself."""
+    """Name of the group, schedule, queue, operation, provider, channel, batch or host; empty for the cluster itself."""
     object: ConcernObject
     """The kind of thing that `id` names."""
     tenant: str | None
@@ -2128,6 +2129,8 @@ class ParentResult(TypedDict):
 
     execution_id: str
     """The parent's execution."""
+    expired: bool
+    """Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true."""
     result: Json
     """The result that its worker returned."""
     schedule_id: str | None
@@ -3287,6 +3290,10 @@ class Schedule(TypedDict):
     """An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view."""
     incarnation: NotRequired[int | None]
     """Distinguishes the schedule from an earlier schedule with the same name. Set by the server."""
+    include_upstream: NotRequired[bool | None]
+    """With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+    skipped then does not prevent the run. Default: only the parents count.
+    """
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
@@ -3305,6 +3312,8 @@ class Schedule(TypedDict):
     """What happens to the schedule once it will never fire again."""
     overlap: NotRequired[OverlapPolicy | None]
     """What to do when an occurrence comes while an execution is open."""
+    parents_within: NotRequired[Span | None]
+    """From 1ms to 7d."""
     past: NotRequired[PastPolicy | None]
     """What to do with a one-time instant in the past."""
     pause_after_failures: NotRequired[int | None]
@@ -3417,6 +3426,10 @@ class SchedulePatch(TypedDict):
     """An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view."""
     incarnation: NotRequired[int | None]
     """Distinguishes the schedule from an earlier schedule with the same name. Set by the server."""
+    include_upstream: NotRequired[bool | None]
+    """With `run_if: failed`, run if any schedule upstream failed. With `ended`, run if any has run. A parent that was
+    skipped then does not prevent the run. Default: only the parents count.
+    """
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
@@ -3435,6 +3448,8 @@ class SchedulePatch(TypedDict):
     """What happens to the schedule once it will never fire again."""
     overlap: NotRequired[OverlapPolicy | None]
     """What to do when an occurrence comes while an execution is open."""
+    parents_within: NotRequired[Span | None]
+    """From 1ms to 7d."""
     past: NotRequired[PastPolicy | None]
     """What to do with a one-time instant in the past."""
     pause_after_failures: NotRequired[int | None]
