@@ -34,6 +34,10 @@ type Periodic struct {
 	Name     string   // tells several schedules of one task apart; default: the task's name
 	Overlap  api.Overlap
 	Misfire  *api.MisfirePolicy
+	// ParentsWithin lets each parent but the first contribute its latest run that is scheduled this close to the first's.
+	ParentsWithin time.Duration
+	// IncludeUpstream makes the RunIf values failed and ended count all ancestors, even if a parent was skipped.
+	IncludeUpstream bool
 	// EachHost runs the task once on every host, on at most MaxParallel at a time, and stops after MaxFailures.
 	EachHost                 bool
 	MaxParallel, MaxFailures int
@@ -71,6 +75,7 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 		Rule:           api.Rule{Cron: optional(when.Cron), Every: optionalSpan(when.Every), TimeZone: optional(when.TimeZone)},
 		AfterSchedules: when.After, Overlap: optional(api.OverlapPolicy{Policy: optional(when.Overlap)}), Misfire: when.Misfire,
 		MaxParallel: optional(int64(when.MaxParallel)), MaxFailures: optional(int64(when.MaxFailures)),
+		ParentsWithin: optionalSpan(when.ParentsWithin), IncludeUpstream: optional(when.IncludeUpstream),
 	}
 	if when.EachHost {
 		d.body.Each = api.Ptr("host")

@@ -25,6 +25,20 @@ func TestAWorkerWritesAndRunsItsPeriodicTasks(t *testing.T) {
 	must(client.PauseSchedule(ctx, "default", parent, nil, nil))
 }
 
+func TestAPeriodicTaskPassesOnTheOptionsOfItsChain(t *testing.T) {
+	client, task := connect(nil), newTask[int, int]()
+	worker := NewWorker(client, WorkerConfig{App: "a" + randomID(), Logger: quiet})
+	parents := []string{
+		task.Periodic(worker, Periodic{Name: "a", Cron: "0 2 29 2 *"}, 1),
+		task.Periodic(worker, Periodic{Name: "b", Cron: "30 2 29 2 *"}, 1),
+	}
+	when := Periodic{After: parents, ParentsWithin: time.Hour, IncludeUpstream: true}
+	child := task.With(Options{RunIf: api.RunIfEnded}).Periodic(worker, when, 1)
+	must(worker.SyncSchedules(ctx, SyncOptions{}))
+	stored := must(client.GetSchedule(ctx, "default", child, nil))
+	equal(t, []any{*stored.ParentsWithin, *stored.IncludeUpstream}, "[1h true]")
+}
+
 func TestARollingDeployKeepsTheNewerDefinitionAndWarnsAboutARename(t *testing.T) {
 	client, app, task := connect(nil), "a"+randomID(), newTask[int, int]()
 	var warnings strings.Builder

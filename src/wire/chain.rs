@@ -24,6 +24,7 @@ object! {
         /// execution to get it.
         pub truncated: bool,
         /// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub expired: bool,
     }
 }

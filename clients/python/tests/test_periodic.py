@@ -170,6 +170,13 @@ def test_a_chain_is_written_parents_first_passes_results_on_and_runs_on_every_ho
     assert seen == [date(2030, 1, 2), socket.gethostname(), 1]
 
 
+def test_a_periodic_task_passes_on_the_options_of_its_chain(app, client, queue):
+    @app.periodic(after=["extract", "clean"], run_if="ended", parents_within=3600, include_upstream=True)
+    def tidy() -> None: ...
+
+    assert app._schedules[f"{queue}.tidy"].items() >= {"parents_within": "3600000ms", "include_upstream": True}.items()
+
+
 def test_mistakes_with_parents_name_the_fix():
     app = punctual.App(client=testing.FakeClient())
     extract = app.periodic(after=["app.load"])(app.task(name="extract")(lambda: 1))

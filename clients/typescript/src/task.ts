@@ -257,7 +257,6 @@ export class PeriodicTask<Result = unknown> extends Task<void, Result> {
     const name = `${this.name} ${parent.execution_id}`;
     if (parent.state !== "succeeded")
       throw new ResultUnavailable(`${name} has no result, because it is ${parent.state ?? "no longer in history"}`);
-    if ("expired" in parent && parent.expired) throw new ResultUnavailable(`${name} is no longer in history`);
     if (parent.truncated)
       throw new ResultUnavailable(
         `the results of the parents are too large together; get ${name} with handle(id).result()`,

@@ -37,6 +37,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ),
     ("Lease", &["parents", "batch_id", "host", "batch"]),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
+    ("ParentResult", &["expired"]),
     ("Plan", &["outcome"]),
     ("Token", &["collections", "providers"]),
     (

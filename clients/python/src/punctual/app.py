@@ -143,6 +143,8 @@ class App:
         every: Duration | None = None,
         after: Sequence[Enqueuer[..., Any] | str] = (),
         run_if: RunIf | None = None,
+        parents_within: Duration | None = None,
+        include_upstream: bool = False,
         each: Literal["host"] | None = None,
         max_parallel: int | None = None,
         max_failures: int | None = None,
@@ -156,6 +158,8 @@ class App:
         """Registers a task that runs on a cron expression, `every` interval, or `after` periodic tasks or schedule ids.
 
         `run_if`: how the parents must end: all "succeeded" (default), one "failed", or all "ended" in any way.
+        `parents_within`: each parent but the first contributes its latest run that is scheduled this close to the first's.
+        `include_upstream`: "failed" and "ended" count all ancestors, even if a parent was skipped.
         `each="host"`: run once on every host, on at most `max_parallel` at a time, and stop after `max_failures`.
 
         Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
@@ -169,6 +173,8 @@ class App:
         policies = {
             "overlap": {"policy": overlap} if overlap else None, "misfire": misfire or None, "run_if": run_if,
             "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
+            "parents_within": None if parents_within is None else _span(parents_within),
+            "include_upstream": include_upstream or None,
             "each": each, "max_parallel": max_parallel, "max_failures": max_failures,
         }  # fmt: skip
 

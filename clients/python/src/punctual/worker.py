@@ -56,6 +56,14 @@ _CONFIRMATION_MS = 10_000
 _BULK_POLL_SECONDS = 0.25
 
 
+def _new_worker_id() -> str:
+    name = f"{socket.gethostname()[:60]}-{os.getpid()}-{secrets.token_hex(4)}"
+    # The boot id lets the server tell two machines with one host name apart. Only Linux has it.
+    with contextlib.suppress(OSError), open("/proc/sys/kernel/random/boot_id", encoding="ascii") as boot_id:
+        name += f".{boot_id.read(8)}"
+    return name
+
+
 class Worker:
     """Runs handlers for the jobs of some queues.
 
@@ -92,7 +100,7 @@ class Worker:
         if prefetch is not None and prefetch < 0:
             raise ValueError("prefetch must be 0 or more")
         self.client = client or Client()
-        self.worker_id = worker_id or f"{socket.gethostname()[:60]}-{os.getpid()}-{secrets.token_hex(4)}"
+        self.worker_id = worker_id or _new_worker_id()
         self._path = f"/v1/workers/{quote(self.worker_id, safe='')}"
         self._queues = [queues] if isinstance(queues, str) else list(queues)
         self._rotates_queues = False
