@@ -24,6 +24,17 @@ fn first_parent(schedule: &Schedule) -> Option<&ScheduleId> {
     schedule.spec.rule.parent_ids().first()
 }
 
+/// The latest time that a chained schedule needs no outcome for, whatever its parents report. Without a record of its
+/// decisions, which older releases did not keep, that is the cursor that the leader has `planned` for an edit.
+pub(crate) fn decided(status: &ScheduleStatus, planned: Timestamp) -> Timestamp {
+    let has_history = status.created_count + status.parent_skips > 0 || !status.skipped.is_empty();
+    match status.decided_until {
+        Some(decided) => status.cursor.max(decided),
+        None if has_history => planned,
+        None => status.cursor,
+    }
+}
+
 /// The cursor of a schedule after an edit, for which the leader has `planned` one.
 ///
 /// A first parent reports each of its times once, so the cursor need not move while that parent stays. A new first parent may
@@ -34,26 +45,23 @@ pub(crate) fn cursor(
     status: &ScheduleStatus,
     planned: Timestamp,
 ) -> Timestamp {
-    let firsts = first_parent(former).zip(first_parent(edited));
-    let has_history = status.created_count + status.parent_skips > 0 || !status.skipped.is_empty();
-    match (firsts, status.decided_until) {
+    match first_parent(former).zip(first_parent(edited)) {
         _ if !context.has(feature::CHAIN_LOOKUPS) => planned,
-        (None, _) => planned,
-        (Some((old, new)), _) if old == new => status.cursor,
-        (Some(_), Some(decided)) => status.cursor.max(decided),
-        (Some(_), None) if has_history => planned,
-        (Some(_), None) => status.cursor,
+        None => planned,
+        Some((old, new)) if old == new => status.cursor,
+        Some(_) => decided(status, planned),
     }
 }
 
-/// Makes the waiting joins follow a new rule, and opens those that a new first parent has already started.
+/// Makes the waiting joins follow a new rule. If the first parent changes, it also opens a join for each time that no parent
+/// will report: those under way above the former first parent, and those that the new one has already started.
 ///
 /// # Errors
 /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn follow_rule(
     context: &mut Context<'_>,
     (former, edited): (&Schedule, &Schedule),
-    cursor: Timestamp,
+    decided: Timestamp,
 ) -> Result<(), Fault> {
     let Some(old) = first_parent(former) else {
         return Ok(());
@@ -65,18 +73,27 @@ pub(crate) fn follow_rule(
     for join in joins::newest(context, tenant, &edited.id)? {
         joins::store(context, join, context.now)?;
     }
-    let Some(new) = first_parent(edited).filter(|new| *new != old) else {
+    let new = first_parent(edited);
+    if new == Some(old) {
         return Ok(());
-    };
+    }
     let mut times = under_way(context, edited, old)?;
-    times.append(&mut under_way(context, edited, new)?);
-    let undecided = times.into_iter().rev().filter(|at| *at > cursor);
+    if let Some(new) = new {
+        for at in under_way(context, edited, new)?
+            .into_iter()
+            .rev()
+            .take(TIMES_MAX)
+        {
+            if recorded::latest(context, tenant, new, &(at..=at))?.is_some() {
+                times.insert(at);
+            }
+        }
+    }
+    let undecided = times.into_iter().rev().filter(|at| *at > decided);
     for at in undecided.take(TIMES_MAX) {
         let run = ChainRun::At(at);
         let found = joins::find(context, tenant, &edited.id, &run)?;
-        if found.as_ref().is_none_or(|join| !join.is_inherited)
-            && recorded::latest(context, tenant, new, &(at..=at))?.is_some()
-        {
+        if found.as_ref().is_none_or(|join| !join.is_inherited) {
             let mut join = found.unwrap_or_else(|| Join::new(edited, run, context.now));
             join.is_inherited = true;
             joins::store(context, join, context.now)?;

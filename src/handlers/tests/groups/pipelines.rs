@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Site, text};
 use crate::testing::each;
 
-const NIGHT: &str = "2020-01-02T02:00:00Z";
+const NIGHT: &str = "2020-01-02T02:00:00.000Z";
 
 fn nightly(time: &str) -> Value {
     json!({"rule": {"cron": format!("{time} * * *"), "time_zone": "UTC"}})
@@ -147,7 +147,7 @@ async fn a_blocked_follow_up_needs_attention_until_it_is_submitted() {
     site.0.good("PUT /v1/queues/closed", &closed).await;
     site.post(
         &format!("batches/{}:seal", text(&batch["batch_id"])),
-        json!({}),
+        Value::Null,
     )
     .await;
     let concerns = site.concerns().await;

@@ -191,8 +191,7 @@ async fn an_edit_of_its_manifest_does_not_run_a_finished_job_again() {
             let spec = json!({"rule": {"at": "2020-01-01T00:00:00Z"}, "description": description});
             json!([{"kind": "Schedule", "name": "default/a", "spec": spec}])
         };
-        let mut site = Site::current(json!([])).await;
-        site.admin.apply(once("first"), &[]).await;
+        let mut site = Site::current(once("first")).await;
         site.pass(1).await;
         site.admin.apply(once("while it runs"), &[]).await;
         site.run_native("complete").await;

@@ -116,6 +116,17 @@ fn a_time_that_an_edit_leaves_without_its_parent_is_recorded() {
 }
 
 #[test]
+fn a_time_that_only_a_grandparent_has_started_is_recorded_after_an_edit() {
+    let mut world = chain(&[("a", &[]), ("b", &["a"]), ("c", &["b"]), ("d", &["b"])]);
+    world.tick("a", 1);
+    edit(&mut world, a_put("c"));
+    follow(&mut world, "d", &["gone"]);
+    run_all(&mut world, &["a", "b"]);
+    assert_eq!(ledger(&world, "c"), ["1 superseded"]);
+    assert_eq!(ledger(&world, "d"), ["1 parent_missing"]);
+}
+
+#[test]
 fn an_edit_does_not_run_a_skipped_time_weeks_later() {
     let mut world = chain(&[("a", &[]), ("b", &["a"]), ("c", &["b"])]);
     world.tick("a", 1);
