@@ -155,10 +155,14 @@ pub fn fresh_worker_id() -> String {
         host.push_str("worker");
     }
     let random = random_id();
+    // The boot id lets the server tell two machines with one host name apart. Only Linux has it.
+    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let suffix = boot_id.get(..8).map(|id| format!(".{id}"));
     format!(
-        "{host}-{}-{}",
+        "{host}-{}-{}{}",
         std::process::id(),
-        random.get(..8).unwrap_or(&random)
+        random.get(..8).unwrap_or(&random),
+        suffix.unwrap_or_default()
     )
 }
 
