@@ -458,11 +458,21 @@ def test_a_result_that_would_change_is_unavailable():
         log_in.enqueue().result()
 
 
-@pytest.mark.parametrize("takes_any_name", [False, True])
-def test_a_0_2_0_worker_leaves_a_job_that_it_would_lose_or_misread_to_a_new_one(released, app, node, queue, takes_any_name):
+def test_a_worker_in_another_language_gets_the_typed_jobs_of_a_stub(app):
+    @app.task
+    def resize(size) -> None: ...
+
+    execution = resize.enqueue((1, 2)).execution()
+    assert (execution["payload"]["size"], execution["requires"]) == ([1, 2], {})
+
+
+@pytest.mark.parametrize(
+    ("function", "max_attempts"),
+    [(lambda **named: named, 5), (lambda ids: {"ids": ids}, 1), (lambda ids: dict(ids=ids), 3)],
+)
+def test_a_0_2_0_worker_leaves_a_job_with_types_to_a_new_one(released, app, node, queue, function, max_attempts):
     old_app = released.App(client=released.Client(node, timeout=PATIENCE), queue=queue)
-    function = (lambda **named: named) if takes_any_name else (lambda ids: {"ids": ids})
-    options = {"name": "work", "max_attempts": 5 if takes_any_name else 1}
+    options = {"name": "work", "max_attempts": max_attempts}
     old_app.task(**options)(function)
     task = app.task(**options)(function)
     with_notes, plain = task.enqueue(ids=(1, 2)), task.enqueue(ids=[1, 2])

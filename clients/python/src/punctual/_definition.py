@@ -49,6 +49,12 @@ class Definition:
         self._required = {one.name for one in parameters if one.default is one.empty} - {self.extra}
 
     @functools.cached_property
+    def is_stub(self) -> bool:
+        """Whether the function only declares a task that another program runs: its body uses no name from outside."""
+        code = getattr(inspect.unwrap(self.function), "__code__", None)
+        return code is not None and not code.co_freevars and set(code.co_names) <= {"NotImplementedError"}
+
+    @functools.cached_property
     def types(self) -> dict[str, Any]:
         # Resolved on first use, when the names that the annotations refer to exist.
         return hints(inspect.unwrap(self.function))

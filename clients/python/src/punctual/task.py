@@ -123,9 +123,10 @@ class Enqueuer(Generic[P, R]):
 
     def _body(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
-        # A 0.2.0 worker fails a job with type notes, which is then retried. It must not claim the job at all if it would
-        # pass the notes on as an argument, or if there is no retry.
-        if has_notes(body["payload"]) and (self._definition.extra or body.get("retry", {}).get("max_attempts") == 1):
+        # A 0.2.0 worker would spend the attempts of a job with type notes, so it must not claim one. Workers in other
+        # languages lack the label too, so a stub's job gets it only if a 0.2.0 worker would misread it or end it at once.
+        is_fragile = self._definition.extra or body.get("retry", {}).get("max_attempts") == 1
+        if has_notes(body["payload"]) and (is_fragile or not self._definition.is_stub):
             body["requires"] = {**body.get("requires", {}), **READS_NOTES}
         return body
 
