@@ -142,10 +142,6 @@ class History:
         # A request never moves the clock, so the latest definition has been in force since the previous snapshot.
         source = self.schedules.get(schedule.parents[0]) if schedule.parents else None
         times = schedule.new_times = source.new_times if source else times_of(schedule.spec["rule"], self.now, now)
-        # A schedule that stops being chained does not inherit the times that its first parent has not reached yet.
-        for time in list(schedule.undecided):
-            if (earlier := schedule.times[time]) and not schedule.parents and time not in earlier.outcomes:
-                schedule.undecided.remove(time)
         schedule.undecided = {time for time in (*schedule.undecided, *times) if time > now - HORIZON}
         schedule.times.update(dict.fromkeys(times, source))
         schedule.passed.update(dict.fromkeys(times, self.tick))

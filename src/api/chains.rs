@@ -1,19 +1,20 @@
 //! Checks and orders the parents of chained schedules. The state machine rejects cycles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Rights;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::limits::CHAIN_REACH;
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::Reader;
 use punctual_validate::issues::{At, Issues};
-use punctual_validate::problem::Error;
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::{Span, Warning};
 
 /// Times of a first parent that are compared with another parent's before a warning is given.
@@ -50,7 +51,39 @@ pub(crate) fn check_parents(
             note_missing(&mut issues, i, parent.as_str());
         }
     }
-    issues.finish()
+    issues.finish()?;
+    let is_unchanged = former.is_some_and(|former| former.when == rule.when);
+    match rule.includes_upstream() && !is_unchanged {
+        true => check_ancestors(reader, rights, tenant, rule),
+        false => Ok(()),
+    }
+}
+
+/// Rejects `include_upstream` below a schedule that the caller cannot access, whose failures its workers would see.
+fn check_ancestors(
+    reader: &Reader<'_>,
+    rights: &Rights,
+    tenant: TenantNo,
+    rule: &RuleSpec,
+) -> Result<(), Error> {
+    let mut left = VecDeque::from(rule.parent_ids().to_vec());
+    let mut seen = BTreeSet::new();
+    while let Some(id) = left
+        .pop_front()
+        .filter(|_| seen.len() < CHAIN_REACH.longest())
+    {
+        let found = reader.schedule(tenant, &id)?;
+        let Some((row, _)) = found.filter(|_| seen.insert(id)) else {
+            continue;
+        };
+        if !rights.reaches_work_in(reader, row.queue) {
+            let detail = "include_upstream covers a schedule in a queue that the token cannot access; use a token for all \
+                          queues of the chain";
+            return Err(Error::new(Code::QueueNotAllowed, detail));
+        }
+        left.extend(row.spec.rule.parent_ids().iter().cloned());
+    }
+    Ok(())
 }
 
 /// Notes that entry `index` of `after_schedules` names no schedule.

@@ -65,12 +65,18 @@ impl Chains<'_> {
         Ok(near.take(CHAIN_REACH.longest() + 1).collect())
     }
 
-    fn has_succeeded_or_is_open(&self, (id, at): &Run) -> Result<bool, Fault> {
+    fn has_succeeded_or_is_open(&self, run: &Run) -> Result<bool, Fault> {
+        let (id, at) = run;
         let recent = self.schedule(id)?.map(|(_, status)| status.recent);
         let mut recent = recent.into_iter().flatten();
         if recent.any(|run| run.nominal_at == Some(*at) && run.state == ExecutionState::Succeeded) {
             return Ok(true);
         }
+        self.has_result_or_is_open(run)
+    }
+
+    /// Unlike a schedule's recent outcomes, the history still has the result.
+    fn has_result_or_is_open(&self, (id, at): &Run) -> Result<bool, Fault> {
         let listing = Listing::of(self.replica);
         let found = listing.succeeded_or_open(self.tenant.0, id, &(*at..at.plus(Millis(1))))?;
         Ok(!found.is_empty())
@@ -123,12 +129,16 @@ impl Chains<'_> {
                 runs.push(run);
             }
         }
+        let is_done = |parent: &Run| match skip_succeeded {
+            true => self.has_succeeded_or_is_open(parent),
+            false => self.has_result_or_is_open(parent),
+        };
         let mut left = VecDeque::from(runs.clone());
         while fits(&runs)
             && let Some(run) = left.pop_front()
         {
             for parent in self.parents(&run)? {
-                if seen.insert(parent.clone()) && !self.has_succeeded_or_is_open(&parent)? {
+                if seen.insert(parent.clone()) && !is_done(&parent)? {
                     left.push_back(parent.clone());
                     runs.push(parent);
                 }

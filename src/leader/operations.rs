@@ -515,7 +515,11 @@ impl<'a> Making<'a> {
             },
             runs: chains.runs((id.clone(), nominal_at), range.skip_succeeded)?,
         });
-        let next = times.next().map(|_| item.place());
-        Ok(self.step(vec![item], next))
+        // The operation ends in a step of its own, so that it can be paused or aborted until its last child has ended.
+        let next = match times.next() {
+            Some(_) => item.place(),
+            None => range.end().to_vec(),
+        };
+        Ok(self.step(vec![item], Some(next)))
     }
 }

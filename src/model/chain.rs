@@ -11,7 +11,7 @@ use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
 use crate::policy::Overlap;
 use crate::schedule::Schedule;
-use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_base::ids::{ExecutionId, OperationId, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 
 /// The schedules that name one schedule as a parent. That schedule need not exist.
@@ -114,6 +114,8 @@ pub struct Join {
     /// The schedule ran although its first parent had not. The row stays as if it were skipped, so that a revival of that parent
     /// opens no second join.
     pub has_run: bool,
+    /// The backfill that counts this join as one of its open executions, until the join runs or is skipped.
+    pub operation: Option<OperationId>,
 }
 
 /// How a backfill runs one scheduled time.
@@ -147,6 +149,7 @@ impl Join {
             deferred_skip: None,
             is_dormant: false,
             has_run: false,
+            operation: None,
         }
     }
 

@@ -65,6 +65,14 @@ pub struct BackfillRange {
     pub chain: bool,
 }
 
+impl BackfillRange {
+    /// The cursor behind all its times.
+    #[must_use]
+    pub const fn end(&self) -> [u8; 8] {
+        self.to.millis().to_be_bytes()
+    }
+}
+
 /// What an update gives each schedule; `None`: that stays. Nothing here moves an occurrence, so apply needs no plan for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChanges {
@@ -275,9 +283,22 @@ impl Operation {
         self.state == OperationState::Running && !is_held
     }
 
+    /// Whether it is the backfill of a chain and waits for all its runs: after the times of its trial, and after its last time.
+    #[must_use]
+    pub fn awaits_chain(&self) -> bool {
+        let Some(range) = self.spec.range.filter(|range| range.chain) else {
+            return false;
+        };
+        let ends_trial = self.done == u64::from(self.spec.canary);
+        (ends_trial || self.cursor == range.end()) && self.executions.made > self.executions.ended
+    }
+
     /// How many executions it may make now.
     #[must_use]
     pub fn room(&self) -> u64 {
+        if self.awaits_chain() {
+            return 0;
+        }
         let now = self.executions.since(self.resumed_from);
         let canary = u64::from(self.spec.canary);
         if now.tried < canary {

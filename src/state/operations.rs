@@ -283,7 +283,10 @@ fn deal_with(context: &mut Context<'_>, items: &[OperationItem]) -> Result<Dealt
 const fn passes(refusal: &Refusal) -> bool {
     matches!(
         refusal,
-        Refusal::QuotaExceeded { .. } | Refusal::Overlap { .. } | Refusal::Superseded
+        Refusal::QuotaExceeded { .. }
+            | Refusal::Overlap { .. }
+            | Refusal::Superseded
+            | Refusal::ChainUnderWay
     )
 }
 

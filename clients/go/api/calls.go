@@ -2713,7 +2713,7 @@ type ParentResult struct {
 	ExecutionID string `json:"execution_id"`
 
 	// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
-	Expired bool `json:"expired"`
+	Expired *bool `json:"expired,omitempty"`
 
 	// The result that its worker returned.
 	Result json.RawMessage `json:"result"`

@@ -2165,7 +2165,7 @@ export interface ParentResult {
   /** The parent's execution. */
   execution_id: string;
   /** Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true. */
-  expired: boolean;
+  expired?: boolean;
   /** The result that its worker returned. */
   result: Json;
   /** The parent schedule; `null` for an execution in `after`. */

@@ -490,6 +490,7 @@ pub const ADDED: &[Added] = &[
     row("Quota", "ChainBackfill", 0, 4),
     row("Refusal", "HostOutcomesExpired", 0, 4),
     row("Refusal", "NotAMember", 0, 4),
+    row("Refusal", "ChainUnderWay", 0, 4),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -284,6 +284,8 @@ pub enum Refusal {
     HostOutcomesExpired,
     /// This execution has the new member's id or unique key, and is not in the batch.
     NotAMember { holder: ExecutionId },
+    /// A schedule of the chain already waits to run the time that is to be backfilled.
+    ChainUnderWay,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::steps::{Visit, members};
 use super::{cancel, closed, find, links_of, put_member, store};
 use crate::apply::Verdict;
+use crate::chains::recorded;
 use crate::context::{Context, Counted};
 use crate::executions::{self, NewExecution, replay::replay, submit::submitted};
 use crate::finishing::{self, Final};
@@ -19,6 +20,7 @@ use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::limits::HOSTS;
 use punctual_model::batch::{BatchState, BatchTask, Counts, Intake, JobBatch, Member, Membership};
+use punctual_model::chain::ChainRun;
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{Refusal, Written};
 use punctual_model::execution::{
@@ -111,7 +113,7 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     Ok(())
 }
 
-/// The hosts that succeeded in the run that `run` replays.
+/// The hosts that succeeded in the run that `run` replays, or since then for the same scheduled time.
 fn succeeded_before(
     context: &Context<'_>,
     run: &Execution,
@@ -123,9 +125,13 @@ fn succeeded_before(
             // A replay of a run that succeeded is meant for all hosts.
             Some(former) if former.outcome() == BatchState::Succeeded => break,
             Some(former) if former.counts.total() > 0 => {
-                let all = members(context, &former, None, MEMBERS_MAX)?.into_iter();
-                let done = all.filter(|member| member.end == Some(ExecutionState::Succeeded));
-                return Ok(done.map(|member| (member.name.clone(), member)).collect());
+                let mut done = BTreeMap::new();
+                for batch in later_runs(context, run, &former)?.iter().chain([&former]) {
+                    let all = members(context, batch, None, MEMBERS_MAX)?.into_iter();
+                    let good = all.filter(|member| member.end == Some(ExecutionState::Succeeded));
+                    done.extend(good.map(|member| (member.name.clone(), member)));
+                }
+                return Ok(done);
             }
             // That run was itself a replay, and ended before it listed its hosts.
             _ if context.has(feature::HOST_RUN_GUARANTEES) => {
@@ -138,6 +144,26 @@ fn succeeded_before(
         }
     }
     Ok(BTreeMap::new())
+}
+
+/// The latest finished runs, such as backfills, that have the scheduled time of `run` and began after `former`.
+fn later_runs(
+    context: &Context<'_>,
+    run: &Execution,
+    former: &JobBatch,
+) -> Result<Vec<JobBatch>, Fault> {
+    let time = run.occurrence.as_ref().zip(ChainRun::of(run).nominal_at());
+    let Some((own, at)) = time.filter(|_| context.has(feature::HOST_RUN_GUARANTEES)) else {
+        return Ok(Vec::new());
+    };
+    let mut later = Vec::new();
+    for id in recorded::finished(context, run.tenant, &own.schedule, at)? {
+        let found = find(&context.txn, run.tenant, &id)?;
+        later.extend(found.filter(|batch| batch.created_at > former.created_at));
+    }
+    later.sort_by_key(|batch| std::cmp::Reverse(batch.created_at));
+    later.truncate(REPLAYS_FOLLOWED);
+    Ok(later)
 }
 
 /// Whether a batch belongs to a run that did not succeed and is still in the history.

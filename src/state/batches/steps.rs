@@ -13,6 +13,7 @@ use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::Millis;
+use punctual_model::after::RunIf;
 use punctual_model::batch::{
     BatchId, BatchState, BatchTask, FollowUp, FollowUps, JobBatch, KEEP, Links, Member,
     STEP_MEMBERS,
@@ -194,7 +195,9 @@ pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<b
     }
     let mut unseen = counts.cancelled;
     for member in members(context, batch, None, STEP_MEMBERS)? {
-        if to_retry(context, batch, &member)?.is_some() {
+        // No member has failed, so one that runs only after a failure would be cancelled again.
+        let awaited = to_retry(context, batch, &member)?.map(|(_, done)| done.execution.awaited);
+        if awaited.is_some_and(|own| own.is_none_or(|own| own.after.run_if != RunIf::Failed)) {
             return Ok(true);
         }
         unseen = unseen.saturating_sub((member.end == Some(ExecutionState::Cancelled)).into());

@@ -155,9 +155,13 @@ fn a_batch_that_fails_again_says_so_again() {
 }
 
 fn add_after(world: &mut World, id: &BatchId, first: &ExecutionId) -> ExecutionId {
+    add_if(world, id, first, RunIf::Succeeded)
+}
+
+fn add_if(world: &mut World, id: &BatchId, first: &ExecutionId, run_if: RunIf) -> ExecutionId {
     let after = After {
         executions: vec![first.clone()],
-        run_if: RunIf::Succeeded,
+        run_if,
         otherwise: Otherwise::Cancel,
     };
     world.submit(SubmitExecution {
@@ -194,6 +198,20 @@ fn a_retry_includes_the_dependents_that_never_ran() {
         world.settle();
         assert_eq!(world.batch(&id).state(), BatchState::Succeeded);
     }
+}
+
+#[test]
+fn a_member_for_failures_is_no_reason_to_retry() {
+    let mut world = World::with_groups();
+    let id = world.create_batch(a_batch(&[]));
+    let charge = world.add_members(&id, 1).remove(0);
+    add_if(&mut world, &id, &charge, RunIf::Failed);
+    world.steer_batch(&id, BatchAction::Seal);
+    world.succeed(&charge);
+    world.settle();
+    let ended = world.batch(&id);
+    world.steer_batch(&id, BatchAction::Retry);
+    assert_eq!(world.batch(&id), ended);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 use super::parents::{self, Prospect, Prospects};
 use super::{WAIT, joins, outcome, recorded};
 use crate::context::Context;
-use crate::schedules;
+use crate::{operations, schedules};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -18,6 +18,7 @@ use punctual_model::after::RunIf;
 use punctual_model::chain::{Join, ParentReason, ParentRun, ParentSkip, ParentState};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::ExecutionState;
+use punctual_model::operation::OperationState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
@@ -51,6 +52,11 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     if let Some((at, until)) = join.run.nominal_at().zip(join.wakes_until.take()) {
         let later = at.plus(Millis(1))..=until;
         joins::wake(context, join.tenant, &join.schedule, &later)?;
+    }
+    if due_at.is_none() || join.skipped_at.is_some() || join.backfill.is_none() {
+        operations::note(context, join.operation.take(), |tally| {
+            tally.made = tally.made.saturating_sub(1);
+        })?;
     }
     match due_at {
         Some(at) => joins::store(context, join, at)?,
@@ -137,6 +143,13 @@ fn run(
     status: &mut ScheduleStatus,
     failed_upstream: Vec<ParentRun>,
 ) -> Result<Option<Timestamp>, Fault> {
+    let backfill = join.operation.filter(|_| join.backfill.is_some());
+    let operation = backfill.and_then(|id| context.state.operations.get(&id));
+    match operation.map(|row| &row.state) {
+        Some(OperationState::Aborted { .. }) => return Ok(None),
+        Some(OperationState::Paused(_)) => return Ok(Some(context.now.plus(LOOK_MIN))),
+        _ => {}
+    }
     let is_done = outcome::run(context, join, (schedule, status), failed_upstream)?;
     let first = join.parents.first().map(|(_, state)| state);
     join.has_run = is_done && matches!(first, Some(ParentState::Blocked | ParentState::Awaited));

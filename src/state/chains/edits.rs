@@ -4,35 +4,24 @@
 
 use std::collections::BTreeSet;
 
-use super::{joins, recorded};
+use super::joins;
 use crate::context::Context;
 use crate::firing::overlap;
 use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::ScheduleId;
+use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::limits::CHAIN_REACH;
 use punctual_base::time::Timestamp;
 use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 
-/// The newest times under way that one edit reads from each schedule, and that it carries over to a new first parent.
-const TIMES_MAX: usize = 20;
+/// The newest times under way for which one edit opens a join.
+const TIMES_MAX: usize = 100;
 
 fn first_parent(schedule: &Schedule) -> Option<&ScheduleId> {
     schedule.spec.rule.parent_ids().first()
-}
-
-/// The latest time that a chained schedule needs no outcome for, whatever its parents report. Without a record of its
-/// decisions, which older releases did not keep, that is the cursor that the leader has `planned` for an edit.
-pub(crate) fn decided(status: &ScheduleStatus, planned: Timestamp) -> Timestamp {
-    let has_history = status.created_count + status.parent_skips > 0 || !status.skipped.is_empty();
-    match status.decided_until {
-        Some(decided) => status.cursor.max(decided),
-        None if has_history => planned,
-        None => status.cursor,
-    }
 }
 
 /// The cursor of a schedule after an edit, for which the leader has `planned` one.
@@ -45,11 +34,15 @@ pub(crate) fn cursor(
     status: &ScheduleStatus,
     planned: Timestamp,
 ) -> Timestamp {
-    match first_parent(former).zip(first_parent(edited)) {
+    let firsts = first_parent(former).zip(first_parent(edited));
+    let has_history = status.created_count + status.parent_skips > 0 || !status.skipped.is_empty();
+    match (firsts, status.decided_until) {
         _ if !context.has(feature::CHAIN_LOOKUPS) => planned,
-        None => planned,
-        Some((old, new)) if old == new => status.cursor,
-        Some(_) => decided(status, planned),
+        (None, _) => planned,
+        (Some((old, new)), _) if old == new => status.cursor,
+        (Some(_), Some(decided)) => status.cursor.max(decided),
+        (Some(_), None) if has_history => planned,
+        (Some(_), None) => status.cursor,
     }
 }
 
@@ -61,7 +54,7 @@ pub(crate) fn cursor(
 pub(crate) fn follow_rule(
     context: &mut Context<'_>,
     (former, edited): (&Schedule, &Schedule),
-    decided: Timestamp,
+    (former_cursor, cursor): (Timestamp, Timestamp),
 ) -> Result<(), Fault> {
     let Some(old) = first_parent(former) else {
         return Ok(());
@@ -77,20 +70,11 @@ pub(crate) fn follow_rule(
     if new == Some(old) {
         return Ok(());
     }
-    let mut times = under_way(context, edited, old)?;
+    let mut times = still_to_come(context, tenant, old, former_cursor)?;
     if let Some(new) = new {
-        for at in under_way(context, edited, new)?
-            .into_iter()
-            .rev()
-            .take(TIMES_MAX)
-        {
-            if recorded::latest(context, tenant, new, &(at..=at))?.is_some() {
-                times.insert(at);
-            }
-        }
+        times.extend(running(context, tenant, new)?.filter(|at| *at > cursor));
     }
-    let undecided = times.into_iter().rev().filter(|at| *at > decided);
-    for at in undecided.take(TIMES_MAX) {
+    for at in times.into_iter().rev().take(TIMES_MAX) {
         let run = ChainRun::At(at);
         let found = joins::find(context, tenant, &edited.id, &run)?;
         if found.as_ref().is_none_or(|join| !join.is_inherited) {
@@ -102,26 +86,41 @@ pub(crate) fn follow_rule(
     Ok(())
 }
 
-/// The scheduled times that are running or waiting in `parent`, or in the first parents above it.
-fn under_way(
+/// The scheduled times of a schedule's open runs.
+fn running(
     context: &Context<'_>,
-    child: &Schedule,
+    tenant: TenantNo,
+    id: &ScheduleId,
+) -> Result<impl Iterator<Item = Timestamp> + use<>, Fault> {
+    let open = schedules::load(context, tenant, id)?.map(|(_, status)| status.open);
+    let mut times = Vec::new();
+    for id in open.iter().flatten().rev().take(TIMES_MAX) {
+        let row = overlap::row(context, tenant, id)?;
+        let is_by_rule = matches!(row.cause, Cause::Due | Cause::CatchUp);
+        times.extend(ChainRun::of(&row).nominal_at().filter(|_| is_by_rule));
+    }
+    Ok(times.into_iter())
+}
+
+/// The times after `cursor` that wait in `parent`, or in the first parents above it, and that `parent` would have reported.
+fn still_to_come(
+    context: &Context<'_>,
+    tenant: TenantNo,
     parent: &ScheduleId,
+    mut cursor: Timestamp,
 ) -> Result<BTreeSet<Timestamp>, Fault> {
     let (mut times, mut next) = (BTreeSet::new(), Some(parent.clone()));
     for _ in 0..CHAIN_REACH.max {
-        let found = next.map(|id| schedules::load(context, child.tenant, &id));
+        let found = next.map(|id| schedules::load(context, tenant, &id));
         let Some((schedule, status)) = found.transpose()?.flatten() else {
             break;
         };
-        for id in status.open.iter().rev().take(TIMES_MAX) {
-            let row = overlap::row(context, child.tenant, id)?;
-            let is_by_rule = matches!(row.cause, Cause::Due | Cause::CatchUp);
-            times.extend(ChainRun::of(&row).nominal_at().filter(|_| is_by_rule));
-        }
-        let waiting = joins::newest(context, child.tenant, &schedule.id)?;
+        let waiting = joins::newest(context, tenant, &schedule.id)?;
         let by_rule = waiting.iter().filter(|join| join.backfill.is_none());
-        times.extend(by_rule.filter_map(|join| join.run.nominal_at()));
+        let own = by_rule.filter_map(|join| join.run.nominal_at());
+        times.extend(own.filter(|at| *at > cursor));
+        // A schedule passes on no time that it had before it got its present first parent.
+        cursor = cursor.max(status.cursor);
         next = first_parent(&schedule).cloned();
     }
     Ok(times)

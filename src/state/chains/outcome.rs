@@ -202,8 +202,10 @@ pub(super) fn run(
     }
     links.parents.extend(failed_upstream);
     if let Some((options, at)) = join.backfill.zip(nominal_at) {
-        let created = backfill::create(context, (schedule, status), (at, options), Some(links))?;
-        return Ok(created.is_ok());
+        context.operation = join.operation;
+        let created = backfill::create(context, (schedule, status), (at, options), Some(links));
+        context.operation = None;
+        return Ok(created?.is_ok());
     }
     if let Some((skipped_at, at)) = join.skipped_at.zip(nominal_at) {
         // The new outcome replaces the skip.

@@ -51,6 +51,35 @@ pub(crate) fn latest(
     id: &ScheduleId,
     times: &Times,
 ) -> Result<Option<ParentState>, Fault> {
+    let mut found = executions(context, tenant, id, times)?;
+    let join = joins::among(context, tenant, id, times, Direction::Backward)?;
+    found.extend(join.filter(|join| !join.has_run).and_then(|join| {
+        Some(Candidate {
+            at: join.run.nominal_at()?,
+            state: ParentState::Blocked,
+            changed_at: join.skipped_at?,
+        })
+    }));
+    // Within a window, reports do not reach the join, so it must see a backfill that is under way.
+    let is_window = times.start() < times.end();
+    let rank = |state: &ParentState| match state {
+        ParentState::Running(_) if is_window => 3,
+        ParentState::Ended(_, ExecutionState::Succeeded) => 2,
+        ParentState::Running(_) => 1,
+        _ => 0,
+    };
+    let wanted = found.into_iter().filter(|run| times.contains(&run.at));
+    let best = wanted.max_by_key(|run| (run.at, rank(&run.state), run.changed_at));
+    Ok(best.map(|run| run.state))
+}
+
+/// A schedule's executions that can be the latest among `times`, and some outside them.
+fn executions(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    times: &Times,
+) -> Result<Vec<Candidate>, Fault> {
     // No run exists before its scheduled time, which limits every search.
     let since = context.state.cluster.corrections.logged(*times.start());
     let mut found = Vec::new();
@@ -80,25 +109,25 @@ pub(crate) fn latest(
             found.extend(in_ledger(context, (class, bucket), tenant, id, times)?);
         }
     }
-    let join = joins::among(context, tenant, id, times, Direction::Backward)?;
-    found.extend(join.filter(|join| !join.has_run).and_then(|join| {
-        Some(Candidate {
-            at: join.run.nominal_at()?,
-            state: ParentState::Blocked,
-            changed_at: join.skipped_at?,
-        })
-    }));
-    // Within a window, reports do not reach the join, so it must see a backfill that is under way.
-    let is_window = times.start() < times.end();
-    let rank = |state: &ParentState| match state {
-        ParentState::Running(_) if is_window => 3,
-        ParentState::Ended(_, ExecutionState::Succeeded) => 2,
-        ParentState::Running(_) => 1,
-        _ => 0,
-    };
-    let wanted = found.into_iter().filter(|run| times.contains(&run.at));
-    let best = wanted.max_by_key(|run| (run.at, rank(&run.state), run.changed_at));
-    Ok(best.map(|run| run.state))
+    Ok(found)
+}
+
+/// The finished executions of a scheduled time.
+///
+/// # Errors
+/// A [`Fault`] of the store.
+pub(crate) fn finished(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    at: Timestamp,
+) -> Result<BTreeSet<ExecutionId>, Fault> {
+    let all = executions(context, tenant, id, &(at..=at))?.into_iter();
+    let ids = all.filter_map(|run| match run.state {
+        ParentState::Ended(id, _) if run.at == at => Some(id),
+        _ => None,
+    });
+    Ok(ids.collect())
 }
 
 fn status_of(

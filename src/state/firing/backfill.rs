@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::executions::{self, NewExecution, submit::submitted};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
-use crate::{quotas, schedules};
+use crate::{operations, quotas, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::limits::CHAIN_REACH;
@@ -144,6 +144,11 @@ impl Apply for BackfillChain {
             // Checking the children too keeps the backfill from getting far ahead of them.
             check_overlap(&schedule, &status, self.options)?;
             executions::room_for(context, tenant, Some(schedule.queue), None)?;
+            // That join would run once for two runs of its parents.
+            let join = joins::find(context, tenant, id, &ChainRun::At(*at))?;
+            if join.is_some_and(|join| join.is_inherited && join.skipped_at.is_none()) {
+                return Err(Refusal::ChainUnderWay.into());
+            }
             runs.push((schedule, *at));
         }
         runs.sort_by_key(|(schedule, _)| schedule.spec.rule.parents().is_none());
@@ -160,7 +165,7 @@ impl Apply for BackfillChain {
     }
 }
 
-/// Opens the join of a backfill, unless the schedule already waits to run this time.
+/// Opens the join of a backfill, in place of any that was skipped or that the first parent has not reached.
 fn wait_in_join(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -168,13 +173,11 @@ fn wait_in_join(
 ) -> Result<(), Fault> {
     let run = ChainRun::At(at);
     if let Some(former) = joins::find(context, schedule.tenant, &schedule.id, &run)? {
-        let is_own = former.incarnation == schedule.incarnation;
-        if is_own && former.is_inherited && former.skipped_at.is_none() {
-            return Ok(());
-        }
         joins::remove(context, former);
     }
     let mut join = Join::new(schedule, run, context.now);
     (join.is_inherited, join.backfill) = (true, Some(options));
+    join.operation = context.operation;
+    operations::note(context, join.operation, |tally| tally.made += 1)?;
     joins::store(context, join, context.now)
 }

@@ -245,7 +245,7 @@ fn replace(
         take_along(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
-    let decided = edits::decided(&status, command.plan.cursor);
+    let former_cursor = status.cursor;
     let cursor = edits::cursor(context, (former, &schedule), &status, command.plan.cursor);
     follow_anew(
         context,
@@ -258,7 +258,7 @@ fn replace(
     );
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
-    edits::follow_rule(context, (former, &schedule), decided)?;
+    edits::follow_rule(context, (former, &schedule), (former_cursor, cursor))?;
     if queue != former.queue {
         context.move_schedule(former.queue, queue, schedule.tenant)?;
     }

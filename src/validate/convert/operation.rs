@@ -223,6 +223,9 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     }
     let open = row.executions.made.saturating_sub(row.executions.ended);
     let when = match open < OPEN_MAX {
+        _ if row.awaits_chain() => {
+            "they have finished; some may still wait for a parent, an overlap policy or a quota"
+        }
         true => "its trial executions (canaries) have had their first attempt",
         false => "some of them have finished",
     };

@@ -10,6 +10,7 @@ use punctual_model::execution::ExecutionState;
 
 const NO_TENANT: &str = "the tenant does not exist; create it with PUT /v1/tenants/{tenant}";
 const NO_OPERATION: &str = "the operation does not exist; finished operations are kept for 30 days";
+const CHAIN_UNDER_WAY: &str = "the chain is still running this scheduled time; the backfill continues when its last schedule has started";
 const HOSTS_UNKNOWN: &str = "it is no longer known on which hosts the run succeeded; replay it with force to run it on every host";
 const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
 
@@ -37,6 +38,7 @@ impl From<Refusal> for Error {
             Refusal::ScheduleCycle { path } => return cycle(&path),
             Refusal::BatchClosed { state } => return closed(state),
             Refusal::HostOutcomesExpired => (Code::BatchClosed, HOSTS_UNKNOWN),
+            Refusal::ChainUnderWay => (Code::Overlap, CHAIN_UNDER_WAY),
             Refusal::NotAMember { holder } => {
                 let why = "has this id or unique key and is not in the batch, so the batch could not wait for it; use another key, or submit the job without the batch";
                 return blocked(Code::UniqueKeyHeld, &holder, why);

@@ -2129,7 +2129,7 @@ class ParentResult(TypedDict):
 
     execution_id: str
     """The parent's execution."""
-    expired: bool
+    expired: NotRequired[bool]
     """Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true."""
     result: Json
     """The result that its worker returned."""

@@ -73,6 +73,20 @@ async fn batches_and_parents_in_other_queues_do_not_exist() {
     );
 }
 
+#[tokio::test]
+async fn include_upstream_needs_access_to_every_ancestor() {
+    let admin = Person::admin().await;
+    let team = limited(&admin, "team", ("queues", "mine")).await;
+    let path = |name: &str| format!("{TENANT}/schedules/{name}");
+    let root = json!({"queue": "theirs", "rule": {"every": "1h"}});
+    admin.ask("PUT", &path("root"), root).await.must(201);
+    let middle = json!({"queue": "mine", "after_schedules": ["root"]});
+    admin.ask("PUT", &path("middle"), middle).await.must(201);
+    let alert = json!({"queue": "mine", "after_schedules": ["middle"], "run_if": "failed", "include_upstream": true});
+    let response = team.ask("PUT", &path("alert"), alert).await;
+    assert_eq!(response.code(), "queue_not_allowed");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_tenant_retires_only_its_own_hosts() {
     let admin = Person::admin().await;

@@ -2,8 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{Site, text};
+use super::{Site, TENANT, reference, text};
 use crate::testing::each;
+use crate::tests::plans::Person;
+use punctual_base::feature;
+use punctual_base::time::Millis;
 
 const NIGHT: &str = "2020-01-02T02:00:00.000Z";
 
@@ -46,6 +49,71 @@ async fn pipeline(seed: u64) -> Site {
     site.put("mail", json!({"after_schedules": ["report"]}))
         .await;
     site
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_trial_of_a_backfill_covers_its_children_and_an_abort_stops_them() {
+    let site = Site::new(3339).await;
+    site.put("a", nightly("0 2")).await;
+    site.put("b", json!({"after_schedules": ["a"]})).await;
+    let range = json!({"from": "2020-01-02T00:00:00Z", "to": "2020-01-05T00:00:00Z", "chain": true, "canary": 1});
+    let began = site.post("schedules/a:backfill", range).await;
+    let path = format!("/v1/operations/{}", text(&began["operation"]));
+    site.run(&["a"]).await;
+    site.run(&["b"]).await;
+    site.0.cluster.pass(1_000).await;
+    let operation = site.0.good(&format!("GET {path}"), &Value::Null).await;
+    assert_eq!(operation["waits_for"]["code"], "executions_open");
+    assert_eq!(
+        operation["executions"],
+        json!({"made": 6, "open": 4, "tried": 2, "failed": 0})
+    );
+    site.0
+        .good(&format!("POST {path}:abort"), &Value::Null)
+        .await;
+    site.run(&["a", "a"]).await;
+    site.run(&[]).await;
+    let operation = site.0.good(&format!("GET {path}"), &Value::Null).await;
+    assert_eq!(operation["executions"]["open"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_runs_a_parent_again_whose_result_has_expired() {
+    let admin = Person::admin().await;
+    let node = &admin.0;
+    while !node
+        .api
+        .replica
+        .resident()
+        .cluster
+        .has(feature::CHAIN_LOOKUPS)
+    {
+        node.cluster.pass(100).await;
+    }
+    let path = |name: &str| format!("{TENANT}/schedules/{name}");
+    let leap_day = json!({"rule": {"cron": "0 2 29 2 *", "time_zone": "UTC"}});
+    admin.ask("PUT", &path("a"), leap_day).await.must(201);
+    let child = json!({"after_schedules": ["a"]});
+    admin.ask("PUT", &path("b"), child).await.must(201);
+    let range =
+        json!({"from": "2020-02-01T00:00:00Z", "to": "2020-03-01T00:00:00Z", "chain": true});
+    for _ in 0..2 {
+        admin.ask("POST", &path("b:backfill"), range.clone()).await;
+        for kind in ["a", "b"] {
+            node.cluster.pass(2_000).await;
+            let claim = json!({"worker_id": "w", "queues": ["default"], "wait_ms": 0});
+            let claimed = admin.ask("POST", "/v1/leases:claim", claim).await;
+            let lease = &claimed.body["leases"][0];
+            assert_eq!(lease["kind"], kind);
+            let report = json!({"worker_id": "w", "leases": [reference(lease)]});
+            admin
+                .ask("POST", "/v1/leases:complete", report)
+                .await
+                .must(200);
+        }
+        node.wait(Millis::days(5));
+        node.settled().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,6 +127,23 @@ fn a_time_that_only_a_grandparent_has_started_is_recorded_after_an_edit() {
 }
 
 #[test]
+fn a_new_first_parent_keeps_a_time_that_is_older_than_a_decided_one() {
+    let mut world = chain(&[("a", &[]), ("b", &["a"]), ("c", &["b"])]);
+    world.tick("a", 1);
+    let slow = only_run(&mut world, "a");
+    world.tick("a", 2);
+    let open = world.all_open();
+    let quick = open.iter().find(|run| run.id != slow).unwrap().id.clone();
+    world.dead_letter(&quick);
+    world.settle();
+    follow(&mut world, "c", &["gone"]);
+    assert_eq!(
+        ledger(&world, "c"),
+        ["1 parent_missing", "2 parent_skipped"]
+    );
+}
+
+#[test]
 fn an_edit_does_not_run_a_skipped_time_weeks_later() {
     let mut world = chain(&[("a", &[]), ("b", &["a"]), ("c", &["b"])]);
     world.tick("a", 1);
@@ -416,6 +433,18 @@ fn a_backfilled_child_waits_for_a_replay_and_for_its_own_open_run() {
     world.advance(Millis::secs(10));
     run_all(&mut world, &["b"]);
     assert_eq!((world.skips().len(), joins(&world)), (0, 0));
+}
+
+#[test]
+fn a_second_backfill_of_a_time_waits_for_the_children_of_the_first() {
+    let mut world = chain(&[("a", &[]), ("b", &["a"])]);
+    let again = |world: &mut World| backfill(world, 0, &["a", "b"], BackfillOptions::default());
+    again(&mut world);
+    assert_eq!(again(&mut world), Outcome::Processed { done: 0 });
+    run_all(&mut world, &["a"]);
+    assert_eq!(again(&mut world), Outcome::Processed { done: 1 });
+    run_all(&mut world, &["b", "a", "b"]);
+    assert_eq!(joins(&world), 0);
 }
 
 #[test]

@@ -177,6 +177,20 @@ fn a_queue_that_is_always_full_does_not_excuse_a_dead_host_for_ever() {
 }
 
 #[test]
+fn a_replay_leaves_out_the_hosts_that_a_later_run_of_its_time_repaired() {
+    let mut world = fleet(EachHost::default());
+    let run = partly_failed(&mut world);
+    world.advance(Millis::secs(1));
+    world.replayed(&run, false);
+    world.settle();
+    succeed_on(&mut world, &["c"]);
+    world.settle();
+    world.replayed(&run, true);
+    world.settle();
+    assert_eq!(world.all_open().len(), 0);
+}
+
+#[test]
 fn a_late_replay_leaves_out_the_hosts_that_succeeded() {
     let mut world = fleet(EachHost::default());
     let run = partly_failed(&mut world);
