@@ -10,6 +10,8 @@ export class FakeBatch {
   readonly #body: CreateBatch;
   readonly #submit: (followUp: SubmitExecution) => RecordedJob;
   #intake: "open" | "sealed" | "cancelled" = "open";
+  /** A retry starts a new round, which has its own follow-ups. */
+  #round = 0;
 
   constructor(id: string, body: CreateBatch, submit: (followUp: SubmitExecution) => RecordedJob) {
     this.id = id;
@@ -28,7 +30,10 @@ export class FakeBatch {
     if (action === "cancel") this.#intake = "cancelled";
     for (const job of this.members) {
       if (action === "cancel" && job.state === "ready") job.state = "cancelled";
-      if (action === "retry" && job.state === "dead_lettered") job.state = "ready";
+      if (action === "retry" && job.state === "dead_lettered") {
+        job.state = "ready";
+        this.#round++;
+      }
     }
   }
 
@@ -36,8 +41,8 @@ export class FakeBatch {
     const { state } = this.view();
     if (state !== "succeeded" && state !== "failed") return;
     for (const name of [state === "succeeded" ? "on_success" : "on_failure", "on_end"] as const) {
-      const followUp = this.#body[name];
-      if (followUp && !this.followUps.has(name)) this.followUps.set(name, this.#submit(followUp));
+      const [followUp, key] = [this.#body[name], `${this.#round} ${name}`];
+      if (followUp && !this.followUps.has(key)) this.followUps.set(key, this.#submit(followUp));
     }
   }
 

@@ -21,7 +21,9 @@ class FakeBatch:
     def __init__(self, batch_id: str, body: dict[str, Any], submit: Callable[[Any], Enqueued]) -> None:
         self.id = batch_id
         self.members: list[Enqueued] = []
-        self.follow_ups: dict[str, Enqueued] = {}
+        self.follow_ups: dict[tuple[int, str], Enqueued] = {}
+        # A retry starts a new round, which has its own follow-ups.
+        self._round = 0
         self._body, self._submit = body, submit
         self._intake = "open"
 
@@ -40,11 +42,12 @@ class FakeBatch:
                 one.state = "cancelled"
             elif (action, one.state) == ("retry", "dead_lettered"):
                 one.state = "ready"
+                self._round += 1
 
     def submit_follow_ups(self) -> None:
         for name in _FOLLOW_UPS.get(self.view()["state"], ()):
-            if name in self._body and name not in self.follow_ups:
-                self.follow_ups[name] = self._submit(self._body[name])
+            if name in self._body and (self._round, name) not in self.follow_ups:
+                self.follow_ups[self._round, name] = self._submit(self._body[name])
 
     def view(self) -> dict[str, Any]:
         """The fields of the server's response that a fake can know."""
