@@ -3,7 +3,7 @@
  *
  * Invariant: `join(json, shape)` equals the value, unless `split` reports a problem.
  */
-import { isObject, needsBigInt } from "./json.js";
+import { encode as encodeJson, isObject, needsBigInt } from "./json.js";
 
 const DEPTH_MAX = 64;
 /** The server rejects numbers from 1.8e308. */
@@ -177,14 +177,14 @@ class Splitter implements Split {
     if (name === "Array" && Array.isArray(value)) return this.#array(value);
     if (name === "Object" && Object.getPrototypeOf(prototype) === null) return this.#record(value);
     const isGenuine = Buffer.isBuffer(value) || Object.prototype.toString.call(value) === `[object ${name}]`;
-    const builtIn = isGenuine && BUILT_IN.get(name ?? "");
+    const builtIn = isGenuine ? BUILT_IN.get(name ?? "") : fakedBuiltIn(value, prototype);
     if (!builtIn)
       return this.#reject(
         value,
         `is an instance of ${name || "a class"}; send a plain object, or call registerType for the class`,
       );
     if (Object.keys(value).length > (ArrayBuffer.isView(value) ? value.byteLength : 0))
-      return this.#reject(value, `is a ${name} with properties of its own; send them separately`);
+      return this.#reject(value, `is a ${builtIn.name} with properties of its own; send them separately`);
     return this.#encoded(value, builtIn);
   }
 
@@ -251,6 +251,18 @@ class Splitter implements Split {
   }
 }
 
+/**
+ * Fake timers replace a global class with a subclass. Jest's also gives each instance the original as its `constructor`,
+ * which identifies it after the global is restored. Any other subclass may have private state.
+ */
+function fakedBuiltIn(value: object, prototype: object): Codec | undefined {
+  const name = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  const builtIn = BUILT_IN.get(name);
+  if (!builtIn) return undefined;
+  const isGlobal = prototype === (Reflect.get(globalThis, name) as { prototype: unknown } | undefined)?.prototype;
+  return isGlobal || (Object.hasOwn(value, "constructor") && value.constructor?.name === name) ? builtIn : undefined;
+}
+
 function placeOf([root, ...keys]: (string | number)[]): string {
   return root + keys.map((key) => (typeof key === "number" ? `[${key}]` : key && `.${key.slice(0, 100)}`)).join("");
 }
@@ -282,6 +294,34 @@ export function join(json: unknown, shape: Shape | undefined): unknown {
     else if (inner === "undefined" && !Array.isArray(json)) put(copy, key, undefined);
   }
   return copy;
+}
+
+/** Text that is the same for equal values, and only for those. Trivial losses and the order of keys and members do not count. */
+export function canonical(json: unknown, shape?: Shape): string {
+  if (typeof shape === "string" || (Array.isArray(shape) && shape[0] !== EACH)) {
+    const [name, content] = typeof shape === "string" ? [shape] : shape;
+    if (name === "-0" || name === "no prototype") return canonical(json, content);
+    const isUnordered = name === "Set" || name === "Map";
+    const text = isUnordered ? canonicalItems(json as unknown[], content).sort().join() : canonical(json, content);
+    return `${encodeJson(name)}(${text})`;
+  }
+  if (Array.isArray(json)) return `[${canonicalItems(json, shape).join()}]`;
+  if (!isObject(json)) return encodeJson(json);
+  const keys = Object.keys(json).filter((key) => json[key] !== undefined);
+  return `{${keys
+    .sort()
+    .map((key) => `${encodeJson(key)}:${canonical(json[key], shapeAt(shape, key))}`)
+    .join()}}`;
+}
+
+function canonicalItems(items: unknown[], shape: Shape | undefined): string[] {
+  return items.map((item, index) => canonical(item, shapeAt(shape, index)));
+}
+
+function shapeAt(shape: Shape | undefined, key: string | number): Shape | undefined {
+  if (typeof shape !== "object") return undefined;
+  if (Array.isArray(shape)) return shape[1];
+  return Object.hasOwn(shape, key) ? shape[key] : undefined;
 }
 
 /** A shorter shape that treats all items of an array alike. The caller must check that it gives the same value. */

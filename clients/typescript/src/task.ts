@@ -167,7 +167,10 @@ export class Task<Args = void, Result = unknown> {
     const { uniqueByArgs, onConflict } = options;
     const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed"): Call => {
       if (uniqueByArgs)
-        submission.unique ??= { key: keyOf(this.name, parts), on_conflict: onConflict ?? "return_existing" };
+        submission.unique ??= {
+          key: keyOf(this.name, parts, acceptJson),
+          on_conflict: onConflict ?? "return_existing",
+        };
       return { submission, parts, readers: { areTyped, acceptJson }, needsSameTask: onConflict === undefined };
     };
     if (!this.#schema) return finish(this.#split(payload), false);

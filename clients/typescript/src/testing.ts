@@ -67,7 +67,7 @@ export function makeParent<Result>(
   state: ExecutionState = "succeeded",
 ): ParentResult {
   const run = { execution_id: `test-${task.name}`, state, result: storedResult(result, packResult).value ?? null };
-  return { schedule_id: task.scheduleId, ...run, truncated: false };
+  return { schedule_id: task.scheduleId, ...run, truncated: false, expired: false };
 }
 
 /** A submission that a `FakeClient` recorded. */
@@ -264,6 +264,7 @@ export class FakeClient extends Client {
         state: parent.state,
         result: storedResultOf(parent),
         truncated: false,
+        expired: false,
       }));
     return { batch_id: job.batchId, batch: followed?.view(), parents };
   }

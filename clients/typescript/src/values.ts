@@ -11,7 +11,7 @@ import type { SubmitExecution } from "./calls.js";
 import { decode, encode, isObject } from "./json.js";
 import { LABELS_MAX } from "./limits.js";
 import { validate, type StandardSchema } from "./schema.js";
-import { generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
+import { canonical, generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
 
 export const TYPES_LABEL = "punctual.types";
 export const WORKER_LABELS = { "punctual.values": "typescript" };
@@ -146,20 +146,10 @@ function hasHeader(json: unknown): json is Record<string, unknown> & { [HEADER]:
   return isObject(json) && isObject(json[HEADER]);
 }
 
-/** The unique key for `uniqueByArgs`. The order of an object's keys does not matter. */
-export function keyOf(task: string, { json, shape, loss }: Split): string {
-  const text = canonical(json) + (loss === Loss.meaning ? canonical(shape) : "");
+/** The unique key for `uniqueByArgs`. Types do not count if the schema makes the same value of the plain JSON. */
+export function keyOf(task: string, { json, shape }: Split, acceptJson: boolean): string {
+  const text = canonical(json, acceptJson ? undefined : shape);
   return `${task}:${createHash("sha256").update(text).digest("hex")}`;
-}
-
-function canonical(json: unknown): string {
-  if (Array.isArray(json)) return `[${json.map(canonical).join()}]`;
-  if (!isObject(json)) return encode(json);
-  const keys = Object.keys(json).filter((key) => json[key] !== undefined);
-  return `{${keys
-    .sort()
-    .map((key) => `${encode(key)}:${canonical(json[key])}`)
-    .join()}}`;
 }
 
 /** The stored form of a result. The work is done, so a result that cannot arrive intact is stored as JSON, with the cause. */
@@ -181,7 +171,9 @@ export function packResult(result: unknown): unknown {
   if (first && !isAmbiguous && !Object.hasOwn(first, CONTENT) && (problem || loss < Loss.meaning))
     return withFirstRecord(json, { ...first, [HEADER]: header });
   // The first two fields make other libraries, and release 0.2.0 of this one, throw instead of returning the envelope.
-  const reason = "it is not plain JSON; read it with the TypeScript library, version 0.3 or later";
+  const reason =
+    "it is not plain JSON; read it with the TypeScript library, version 0.3 or later, " +
+    'or give the task the option values: "json" in its worker';
   return { result_left_out: true, reason, [HEADER]: header, [CONTENT]: json };
 }
 

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import fc from "fast-check";
@@ -163,6 +164,62 @@ test("a result that cannot arrive intact is stored as JSON, and result() throws"
 test("values from another realm, as under Jest, are known", async () => {
   const args = runInNewContext("({ list: [new Set([new Date(0)])] })");
   assert.deepEqual(await received(args), { list: [new Set([new Date(0)])] });
+});
+
+test("an instance of a faked global class is the built-in value, unlike one of a subclass", async (t) => {
+  const samples = { Date: 0, Set: [1], Map: [[1, 2]], Uint8Array: [1] };
+  for (const [name, content] of Object.entries(samples)) {
+    const Native = globalThis[name];
+    const options = { values: "typed" };
+    const expected = await prepared({ value: new Native(content) }, options);
+    class Fake extends Native {}
+    class Zoned extends Fake {
+      #zone = "UTC";
+      get zone() {
+        return this.#zone;
+      }
+    }
+    t.after(() => (globalThis[name] = Native));
+    globalThis[name] = Fake;
+    assert.deepEqual(await prepared({ value: new Fake(content) }, options), expected);
+    await assert.rejects(prepared({ value: new Zoned(content) }, options), /is an instance of Zoned/);
+    await assert.rejects(prepared({ value: Object.assign(new Fake(content), { a: 1 }) }, options), /of its own/);
+    globalThis[name] = Native;
+    // Jest's fake Date marks its instances like this, and they may outlive the fake timers.
+    const marked = Object.defineProperty(new Fake(content), "constructor", { value: Native });
+    assert.deepEqual(await prepared({ value: marked }, options), expected);
+  }
+});
+
+test("uniqueByArgs separates different values and merges equal ones", async () => {
+  const keyOf = async (v, schema) => (await prepared({ v }, { uniqueByArgs: true, values: "typed", schema })).unique.key;
+  const [date, text] = [new Date(0), new Date(0).toISOString()];
+  const different = [
+    ...[date, text, 5n, 5, [1, 2], [2, 1], new Set([1, 2]), [null], [undefined], [date, text], [text, date]],
+    ...[new Set([date]), new Set([text]), new Map([[1, 2]]), new Map([[2, 1]]), new Set([[1, 2]]), new Money(1, 2)],
+  ];
+  assert.equal(new Set(await Promise.all(different.map((v) => keyOf(v)))).size, different.length);
+  const items = [1, 1n, date, text, { constructor: 1 }];
+  const entries = items.map((item, i) => [item, i]);
+  for (const [one, other] of [
+    [new Set(items), new Set(items.toReversed())],
+    [new Map(entries), new Map(entries.toReversed())],
+    [[new Set([new Set([1, 2]), 3])], [new Set([3, new Set([2, 1])])]],
+    [{ date, unset: undefined }, { date }],
+  ])
+    assert.equal(await keyOf(one), await keyOf(other));
+  const coerced = z.object({ v: z.coerce.date() });
+  assert.equal(await keyOf(date, coerced), await keyOf(text, coerced));
+  const hash = createHash("sha256").update('{"v":{"a":[2,"x"],"b":null}}').digest("hex");
+  assert.equal(await keyOf({ b: null, a: [2, "x"] }), `t:${hash}`);
+});
+
+test("a result that other libraries cannot read names the option that keeps it plain", async () => {
+  const app = new App();
+  mockApp(app);
+  const job = await app.task("t", () => new Set([1])).enqueue();
+  await job.result();
+  assert.match((await job.get()).result.reason, /values: "json"/);
 });
 
 test("arguments and options are captured at the call", async () => {

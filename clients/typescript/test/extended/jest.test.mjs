@@ -16,6 +16,15 @@ test("the fake", async () => {
   expect(await (await app.task("echo", (given) => given).enqueue(args)).result()).toStrictEqual(args);
 });
 
+test("fake timers", async () => {
+  jest.useFakeTimers();
+  try {
+    expect((await new App().task("t").prepare({ at: new Date(0) })).payload).toEqual({ at: "1970-01-01T00:00:00.000Z" });
+  } finally {
+    jest.useRealTimers();
+  }
+});
+
 test("a worker", async () => {
   const app = new App();
   const echo = app.task("echo", (given) => given);
@@ -44,5 +53,5 @@ test("Jest loads the package with its default settings", async (t) => {
     project,
   );
   assert.equal(await jest.exited, 0, jest.output);
-  assert.match(jest.output, /2 passed/);
+  assert.match(jest.output, /3 passed/);
 });
