@@ -3,9 +3,11 @@
 import asyncio
 import contextlib
 import threading
+from dataclasses import dataclass
+from datetime import date
 
 import pytest
-from conftest import PATIENCE, serving, until
+from conftest import PATIENCE, problem, serving, until
 
 import punctual
 from punctual import outbox, testing
@@ -81,12 +83,13 @@ def test_an_asyncio_batch_fails_and_succeeds_after_a_retry(app, working, ends):
         broken.clear()
         await batch.retry_failed()
         assert (await batch.wait(PATIENCE))["state"] == (await batch.get())["state"] == "succeeded"
-        settle(lambda: len(ends.seen) == 3)
+        settle(lambda: len(ends.seen) == 4)
 
     with working() as settle:
         asyncio.run(main(settle))
     assert sorted(one[:2] for one in ends.seen) == [
         ("on_end", "failed"),
+        ("on_end", "succeeded"),
         ("on_failure", "failed"),
         ("on_success", "succeeded"),
     ]
@@ -139,6 +142,53 @@ def test_a_job_gets_the_results_of_the_jobs_that_it_ran_after(app, working):
         parent = first.enqueue()
         child = second.options(after=[parent]).enqueue()
         assert (parent.result(PATIENCE), child.result(PATIENCE)) == (7, [7])
+
+
+@dataclass
+class Receipt:
+    total: object
+
+
+def test_a_job_gets_the_results_of_its_parents_without_type_notes(app, working):
+    pair = app.task(name="pair")(lambda: (1, 2))
+    stats = app.task(name="stats")(lambda: {"day": date(2030, 1, 2)})
+    bill = app.task(name="bill")(lambda: Receipt((1, 2)))
+    seen = []
+
+    @app.task
+    def today() -> date:
+        return date(2030, 1, 2)
+
+    @app.task(max_attempts=1)
+    def child() -> None:
+        seen.append([one["result"] for one in punctual.current_job().parents])
+        seen.append([task.parent_result() for task in (stats, bill, today)])
+        for task, words in [(pair, "after 2 jobs of the task pair"), (child, "did not run after the task child")]:
+            with pytest.raises(punctual.ResultUnavailable, match=words):
+                task.parent_result()
+
+    with working():
+        parents = [task.enqueue() for task in (pair, pair, stats, bill, today)]
+        for parent in parents:
+            parent.result(PATIENCE)
+        child.options(after=parents).enqueue().result(PATIENCE)
+    assert seen == [
+        [(1, 2), (1, 2), {"day": date(2030, 1, 2)}, {"total": [1, 2]}, "2030-01-02"],
+        [{"day": date(2030, 1, 2)}, Receipt((1, 2)), date(2030, 1, 2)],
+    ]
+    with testing.running(testing.make_job(parents=[testing.make_parent(today, date(2030, 1, 2))])):
+        assert today.parent_result() == date(2030, 1, 2)
+
+
+def test_a_token_that_cannot_read_executions_gets_only_a_single_parents_result(mock):
+    app = punctual.App(client=punctual.Client(mock(lambda _: (403, problem(403, "forbidden"))).url))
+    first = app.task(name="first")(lambda: 7)
+    parent = {"execution_id": "a", "schedule_id": None, "state": "succeeded", "result": 7, "truncated": False}
+    with testing.running(testing.make_job(parents=[parent])):
+        assert first.parent_result() == 7
+    job = testing.make_job(parents=[parent, {**parent, "execution_id": "b"}])
+    with testing.running(job), pytest.raises(punctual.ResultUnavailable, match="viewer role"):
+        first.parent_result()
 
 
 def test_the_client_keeps_nothing_for_a_batch_after_its_submissions(app):

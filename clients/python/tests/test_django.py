@@ -142,6 +142,12 @@ def test_an_argument_that_would_not_arrive_intact_raises(value, shop, announced)
     assert not announced
 
 
+@pytest.mark.parametrize("value", ["\ud800", {"\ud800": 1}], ids=["text", "key"])
+def test_a_lone_surrogate_is_rejected_with_the_arguments_name(shop, value):
+    with pytest.raises(ValueError, match=r"argument 'title'.* lone surrogate"):
+        shop.echo.enqueue(title=value)
+
+
 def test_results_that_cannot_be_stored(shop):
     assert [error.exception_class for error in finished(shop.produce.enqueue("object")).errors] == [TypeError]
     for name in ("number keys", "nan", "large"):

@@ -145,3 +145,26 @@ def test_a_wait_ends_at_the_callers_timeout_while_the_server_is_down(monkeypatch
         assert isinstance(raised.value, punctual.Unavailable)
     monkeypatch.setattr(_deadline.time, "monotonic", lambda: 0.0)
     assert _deadline.Deadline(3)._next_try(True) == ({"wait_ms": 3_001, "view": "basic"}, 0.5)
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"concurrency_key": "mail", "key_rate": "10/m"}, 'key_rate must be .*"count": 10'),
+        ({"expires_after": datetime.now(timezone.utc)}, "expires_after must be a duration.*timedelta"),
+        ({"delay": datetime.now(timezone.utc)}, "delay must be a duration"),
+    ],
+)
+def test_an_option_of_the_wrong_type_is_named(options, words):
+    with pytest.raises(TypeError, match=words):
+        punctual.App().task(name="work")(lambda: None).options(**options).prepare()
+
+
+def test_a_failure_without_an_error_gives_the_reason(app, client, queue):
+    work = app.task(name="work", max_attempts=1)(lambda: None)
+    with pytest.raises(punctual.TaskFailed, match="expired: start_timeout"):
+        work.options(expires_after="1ms").enqueue().result(PATIENCE)
+    handle = work.options(timeout="100ms").enqueue()
+    until(lambda: client.claim({"worker_id": "silent", "queues": [queue]})["leases"])
+    with pytest.raises(punctual.TaskFailed, match=r"dead_lettered: attempts_exhausted.*attempt_timeout"):
+        handle.result(PATIENCE)

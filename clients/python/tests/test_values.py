@@ -481,3 +481,45 @@ def test_a_0_2_0_worker_leaves_a_job_with_types_to_a_new_one(released, app, node
     assert with_notes.execution()["attempts"] == []
     with serving(app.worker()):
         assert with_notes.result(PATIENCE) == {"ids": (1, 2)}
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [(Patch, Patch(name="Ann")), (None, [(1, DAY)]), (dict, {1: Created(2)}), (Login, Login(password="sesame"))],
+)
+def test_values_json_converts_as_0_2_0_does(released, hint, value):
+    app = punctual.App(values="json")
+    _, task, _ = echo_task(hint, types.SimpleNamespace(App=lambda: app), max_attempts=1)
+    body = echo_task(hint, released, max_attempts=1)[1].prepare(value).body
+    assert task.prepare(value).body == body
+    plain = body["payload"]["given"]
+    with testing.capture(app) as queue:
+        app.task(name="produce")(lambda: value).enqueue()
+        app.bulk_task(name="bulk")(lambda items: [value]).options(unique_by_args=True).enqueue(value)
+        queue.run_all()
+    assert [queue.enqueued[0].result, queue.enqueued[1].payload, queue.enqueued[1].result] == [plain] * 3
+
+
+def test_mistakes_with_values_json_are_named():
+    with pytest.raises(ValueError, match='values must be "typed" or "json"'):
+        punctual.App(values="plain")
+    with pytest.raises(TypeError, match="argument 'given'"):
+        punctual.App(values="json").task(name="echo")(lambda given: None).prepare(Money(1))
+
+
+def test_a_result_that_other_libraries_cannot_read_names_the_option_that_keeps_it_plain():
+    app, task, _ = echo_task(None)
+    with testing.capture(app) as queue:
+        task.enqueue((1, 2)).result()
+    assert 'App(values="json")' in queue.enqueued[0].result["reason"]
+
+
+def test_results_of_typescript_lose_their_header():
+    header = {"$punctual.ts": {"types": {"note": "undefined"}}}
+    for hint, stored, plain, typed in [
+        (Created, {"id": 1, **header}, {"id": 1}, Created(1)),
+        (list[Created], [{"id": 1, **header}, {"id": 2}], [{"id": 1}, {"id": 2}], [Created(1), Created(2)]),
+    ]:
+        task = echo_task(hint)[1]
+        with testing.running(testing.make_job(parents=[testing.make_parent(task, stored)])) as job:
+            assert (job.parents[0]["result"], task.parent_result()) == (plain, typed)

@@ -27,6 +27,8 @@ class Definition:
     """The payload is an object with the arguments by name."""
 
     bulk: BulkLimits | None = None
+    #: Whether the app has `values="json"`. That affects only writing: notes from other processes are still read.
+    is_json = False
 
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}", name):
@@ -81,7 +83,7 @@ class Definition:
         payload, notes = {}, {}
         for name, value in kwargs.items():
             try:
-                payload[name], note = encode(value, self._type_of(name), self.scope, 1)
+                payload[name], note = self._encode(name, value)
             except (TypeError, ValueError) as error:
                 raise self._cannot_enqueue(name, error) from None
             if note is not BY_ANNOTATION:
@@ -114,7 +116,7 @@ class Definition:
 
     def encode_result(self, value: Any) -> Any:
         try:
-            return encode_whole(value, *self.result)
+            return to_json(value) if self.is_json else encode_whole(value, *self.result)
         except AnnotationMismatch:
             # It is plain JSON, and so of use to readers of the HTTP API. `Handle.result` raises.
             return to_json(value)
@@ -122,6 +124,9 @@ class Definition:
     def _call(self, job: Job) -> Any:
         job._encode_result = self.encode_result
         return self.function(**self.arguments(job))
+
+    def _encode(self, name: str, value: Any) -> tuple[Any, Any]:
+        return (to_json(value, 1), BY_ANNOTATION) if self.is_json else encode(value, self._type_of(name), self.scope, 1)
 
     def _result_type(self) -> Any:
         return self.types.get("return", Any)
@@ -149,7 +154,7 @@ class Definition:
         notes = dict(canonical.pop(NOTES, {}))
         for name in (self._names - self._required) & payload.keys():
             with contextlib.suppress(TypeError, ValueError):
-                plain, note = encode(self.signature.parameters[name].default, self._type_of(name), self.scope, 1)
+                plain, note = self._encode(name, self.signature.parameters[name].default)
                 if json.dumps(plain) == json.dumps(payload[name]) and note == notes.get(name, BY_ANNOTATION):
                     del canonical[name]
                     notes.pop(name, None)
@@ -174,7 +179,7 @@ class BulkDefinition(Definition):
         if len(args) != 1 or kwargs:
             raise TypeError(f"cannot enqueue {self.name}: a bulk task takes one item as its only, positional argument")
         try:
-            return encode_whole(args[0], self._item_type, self.scope)
+            return to_json(args[0]) if self.is_json else encode_whole(args[0], self._item_type, self.scope)
         except (TypeError, ValueError) as error:
             raise self._cannot_enqueue(self._parameter, error) from None
 

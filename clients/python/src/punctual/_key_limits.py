@@ -24,6 +24,8 @@ def declared(options: Mapping[str, Any]) -> Declared | None:
     limit, rate = options.get("key_limit"), options.get("key_rate")
     if limit is None and rate is None:
         return None
+    if rate is not None and not hasattr(rate, "items"):
+        raise TypeError(f'key_rate must be a dict such as {{"count": 10, "per": "1m"}}, not {rate!r}')
     if options.get("concurrency_key") is None:
         raise ValueError("key_limit and key_rate apply to a concurrency key; pass concurrency_key= too")
     return Declared(options["concurrency_key"], limit, None if rate is None else tuple(sorted(rate.items())))

@@ -61,16 +61,25 @@ class App:
     `client`: the connection settings (default: from the environment, read on first use).
     `tenant`: default PUNCTUAL_TENANT, else "default".
     `queue`: the queue of tasks that name none.
+    `values`: "json" stores arguments and results as plain JSON even if they lose their types, for other languages.
     """
 
     def __init__(
-        self, name: str | None = None, *, client: Client | None = None, tenant: str | None = None, queue: str = "default"
+        self,
+        name: str | None = None,
+        *,
+        client: Client | None = None,
+        tenant: str | None = None,
+        queue: str = "default",
+        values: Literal["typed", "json"] = "typed",
     ) -> None:
+        if values not in ("typed", "json"):
+            raise ValueError(f'values must be "typed" or "json", not {values!r}')
         if name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,62}", name):
             raise ValueError(f"{name!r} is not a valid app name: use up to 63 characters of a-z, 0-9, '_' and '-'")
         self.name = name
         self.tasks: dict[str, Enqueuer[..., Any]] = {}
-        self._given_tenant, self._queue = tenant, queue
+        self._given_tenant, self._queue, self._is_json = tenant, queue, values == "json"
         self._handlers = Handlers()
         self._schedules: dict[str, dict[str, Any]] = {}
         # The limits of the concurrency keys that are named where a task is defined.
@@ -169,11 +178,11 @@ class App:
             raise TypeError('give exactly one of a cron expression, every= and after=, as in @app.periodic("0 9 * * MON")')
         if isinstance(after, (str, Enqueuer)):
             raise TypeError("after= takes a list, as in after=[extract]")
-        rule = {"cron": cron, "every": None if every is None else _span(every), "time_zone": time_zone}
+        rule = {"cron": cron, "every": None if every is None else _span("every", every), "time_zone": time_zone}
         policies = {
             "overlap": {"policy": overlap} if overlap else None, "misfire": misfire or None, "run_if": run_if,
             "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
-            "parents_within": None if parents_within is None else _span(parents_within),
+            "parents_within": None if parents_within is None else _span("parents_within", parents_within),
             "include_upstream": include_upstream or None,
             "each": each, "max_parallel": max_parallel, "max_failures": max_failures,
         }  # fmt: skip
@@ -315,6 +324,7 @@ class App:
     def _register(self, kind: Any, definition: Definition, options: Mapping[str, Any]) -> Enqueuer[..., Any]:
         if definition.name in self.tasks:
             raise ValueError(f"there is already a task named {definition.name!r}; pass name= to one of them")
+        definition.is_json = self._is_json
         task: Enqueuer[..., Any] = kind(self, definition, {**options, "queue": options.get("queue") or self._queue})
         # Without a key here, each call to `options` has to name one.
         limits = _key_limits.declared(options) if options.get("concurrency_key") else None

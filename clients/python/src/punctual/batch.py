@@ -43,7 +43,7 @@ def _creation(options: Mapping[str, Any], tenant: str, queue: str) -> CreateBatc
     _check_names(options, BatchOptions)
     body = {"queue": queue, **{name: value for name, value in options.items() if value is not None}}
     if "expires_after" in body:
-        body["expires_after"] = _span(body["expires_after"])
+        body["expires_after"] = _span("expires_after", body["expires_after"])
     if "labels" in body:
         body["labels"] = dict(body["labels"])
     for name in body.keys() & {"on_success", "on_failure", "on_end"}:

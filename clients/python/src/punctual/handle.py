@@ -28,6 +28,10 @@ class TaskFailed(Error):
         message = f"{execution['kind']} {execution['execution_id']} ended as {self.state}"
         if isinstance(self.error, dict):
             message += f": {self.error.get('type')}: {self.error.get('message')}"
+        elif reason := execution.get("final_reason"):
+            message += f": {reason}"
+            if execution["attempts"] and (outcome := execution["attempts"][-1].get("outcome")):
+                message += f"; its last attempt ended as {outcome}"
         super().__init__(message)
 
 

@@ -9,6 +9,7 @@ from datetime import datetime
 from time import monotonic
 from typing import Any, Callable
 
+from ._codec import decode_foreign
 from ._output import Output
 from ._protocol import json_text
 from ._values import to_json
@@ -93,8 +94,14 @@ class Job:
 
     @property
     def parents(self) -> list[ParentResult]:
-        """The executions that this one ran `after`, each with its `state` and `result`."""
-        return self.lease.get("parents") or []
+        """The executions that this one ran `after`, each with its `state` and `result`.
+
+        A result that needs its task's annotation or classes is in its JSON form. `Task.parent_result` restores those too.
+        """
+        return [
+            {**one, "result": decode_foreign(one["result"])} if one.get("result") else one
+            for one in self.lease.get("parents") or ()
+        ]
 
     @property
     def batch_id(self) -> str | None:

@@ -136,11 +136,16 @@ def _submit_path(tenant: str) -> str:
     return f"/v1/tenants/{_part(tenant)}/executions"
 
 
-def _span(value: Duration) -> str:
+def _span(option: str, value: Duration) -> str:
     if isinstance(value, str):
         return value
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    return f"{max(round(seconds * 1000), 0)}ms"
+    try:
+        return f"{max(round(seconds * 1000), 0)}ms"
+    except TypeError:
+        raise TypeError(
+            f'{option} must be a duration, not a {type(value).__name__}: pass a timedelta, seconds, or text such as "1h30m"'
+        ) from None
 
 
 def _check_names(options: Mapping[str, Any], allowed: type) -> None:
@@ -157,9 +162,9 @@ def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
         fields.setdefault("retry", {})["max_attempts"] = given["max_attempts"]
     for option, timeout in (("timeout", "attempt"), ("expires_after", "start")):
         if option in given:
-            fields.setdefault("timeouts", {})[timeout] = _span(given[option])
+            fields.setdefault("timeouts", {})[timeout] = _span(option, given[option])
     if "delay" in given:
-        fields["delay"] = _span(given["delay"])
+        fields["delay"] = _span("delay", given["delay"])
     if "run_at" in given:
         if given["run_at"].utcoffset() is None:
             raise ValueError("run_at has no time zone; use for example datetime.now(timezone.utc)")

@@ -12,9 +12,10 @@ from . import _key_limits
 from ._codec import has_notes
 from ._definition import READS_NOTES, Definition
 from ._values import to_json
-from .calls import SubmitExecution
+from .calls import ParentResult, SubmitExecution
+from .errors import Refused
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
-from .job import current_job
+from .job import Job, current_job
 from .submission import EnqueueOptions, Submission, _check_names, _fields
 
 if TYPE_CHECKING:
@@ -107,11 +108,12 @@ class Enqueuer(Generic[P, R]):
         return AsyncHandle(self._app, self._tenant(), execution_id, *self._definition.result)
 
     def parent_result(self) -> R:
-        """In a periodic task that runs `after` this one: this task's result in the same run."""
-        job = current_job()
-        parent = next((one for one in job.parents if one["schedule_id"] in self._definition.schedules), None)
-        if parent is None:
-            raise ResultUnavailable(f"job {job.execution_id} did not run after the periodic task {self.name}")
+        """In a job that runs `after` a job of this task: that job's result. For periodic tasks, that of the same run.
+
+        With `options(after=...)`, it asks the server for each parent's task. To tell several parents apart, the worker's
+        token needs the viewer role.
+        """
+        parent = self._parent_of(current_job())
         name = f"{self.name} {parent['execution_id']}"
         if parent["state"] != "succeeded":
             raise ResultUnavailable(f"{name} has no result, because it is {parent['state'] or 'no longer in history'}")
@@ -121,12 +123,40 @@ class Enqueuer(Generic[P, R]):
             )
         return cast(R, _restored(name, parent["result"], *self._definition.result))
 
+    def _parent_of(self, job: Job) -> ParentResult:
+        parents = job.lease.get("parents") or []
+        if scheduled := [one for one in parents if one["schedule_id"] in self._definition.schedules]:
+            return scheduled[0]
+        try:
+            found = [one for one in parents if one["schedule_id"] is None and self._kind_of(job, one) == self.name]
+        except Refused as error:
+            # A token with only the worker role cannot read executions, but a single parent leaves no choice.
+            if len(parents) == 1:
+                return parents[0]
+            raise ResultUnavailable(
+                f"cannot tell which parent of job {job.execution_id} is a job of {self.name} ({error}); "
+                "give the worker's token the viewer role for the parents' queues, or use job.parents"
+            ) from error
+        if not found:
+            raise ResultUnavailable(f"job {job.execution_id} did not run after the task {self.name}")
+        if len(found) > 1:
+            raise ResultUnavailable(
+                f"job {job.execution_id} ran after {len(found)} jobs of the task {self.name}; use job.parents"
+            )
+        return found[0]
+
+    def _kind_of(self, job: Job, parent: Mapping[str, Any]) -> Any:
+        """A lease does not name its parents' tasks. Only `testing.make_parent` does."""
+        if "kind" in parent:
+            return parent["kind"]
+        return self._app.client.get_execution(job.lease["tenant"], parent["execution_id"], view="basic")["kind"]
+
     def _body(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
         # A 0.2.0 worker would spend the attempts of a job with type notes, so it must not claim one. Workers in other
         # languages lack the label too, so a stub's job gets it only if a 0.2.0 worker would misread it or end it at once.
         is_fragile = self._definition.extra or body.get("retry", {}).get("max_attempts") == 1
-        if has_notes(body["payload"]) and (is_fragile or not self._definition.is_stub):
+        if has_notes(body["payload"]) and not self._definition.is_json and (is_fragile or not self._definition.is_stub):
             body["requires"] = {**body.get("requires", {}), **READS_NOTES}
         return body
 

@@ -65,9 +65,11 @@ def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: An
 
 
 def make_parent(task: Enqueuer[..., Any], result: Any = None, state: str = "succeeded") -> ParentResult:
-    """The run of a periodic task, for `make_job(parents=[...])`."""
+    """A finished job of a task, for `make_job(parents=[...])`."""
     run = {"execution_id": f"test-{task.name}", "state": state, "result": to_json(result), "truncated": False}
-    return cast(ParentResult, {"schedule_id": task._schedule_id(), **run})
+    if task._definition.schedules:
+        return cast(ParentResult, {"schedule_id": task._schedule_id(), **run})
+    return cast(ParentResult, {"schedule_id": None, "kind": task.name, **run})
 
 
 def last_progress(job: Job) -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
+import re
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
@@ -19,6 +20,7 @@ from ._api import Status
 
 _STATUSES = {"leased": Status.RUNNING, "succeeded": Status.SUCCESSFUL}
 _NOT_ERRORS = (None, "succeeded", "released", "undelivered", "start_unconfirmed")
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 _BaseResult: Any = _api.base.TaskResult
 
 
@@ -47,12 +49,16 @@ def check_json(value: Any, place: str) -> None:
         for key, one in value.items():
             if not isinstance(key, str):
                 raise TypeError(f"{place} has the key {key!r}, but JSON has only string keys; convert it with str()")
+            if not key.isascii():
+                check_json(key, f"{place}: the key {key!r}")
             check_json(one, f"{place}[{key!r}]")
     elif isinstance(value, list):
         for index, one in enumerate(value):
             check_json(one, f"{place}[{index}]")
     elif isinstance(value, float) and not math.isfinite(value):
         raise ValueError(f"{place} is {value}, which JSON cannot hold; pass a string or None")
+    elif isinstance(value, str) and not value.isascii() and _SURROGATE.search(value):
+        raise ValueError(f"{place} has a lone surrogate, which is not a character; remove it, or encode the text as Base64")
 
 
 def normalized(args: Any, kwargs: Mapping[str, Any], task: Any) -> dict[str, Any]:
