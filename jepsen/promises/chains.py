@@ -4,6 +4,9 @@ from history import ENDED, FAILED, History, Schedule, Violation, Violations, des
 from node import Json
 from times import around, millis, text
 
+# Such a run is listed beside the skip. It waits for overlap policies and quotas, so it is only due at the end.
+BACKFILLED = "4: a child runs in the backfill of its chain"
+
 
 def broken(history: History) -> Violations:
     for run in history.new_executions():
@@ -28,8 +31,13 @@ def owed(history: History) -> Violations:
             if not record.get("parent_reason") or not child.parents:
                 continue
             for time in filter(history.is_recent, child.covered_by(record)):
-                if _has_succeeded(history, child.parents, time, record) and _is_undisturbed(history, child, time):
-                    yield Violation("4: a child runs once its parents have succeeded", f"{child.name} for {text(time)}")
+                if not (_has_succeeded(history, child.parents, time, record) and _is_undisturbed(history, child, time)):
+                    continue
+                detail = f"{child.name} for {text(time)}"
+                if not any(first <= time <= last for first, last in history.requests.chain_backfills):
+                    yield Violation("4: a child runs once its parents have succeeded", detail)
+                elif not history.runs(child.name, time):
+                    yield Violation(BACKFILLED, detail)
 
 
 def _is_undisturbed(history: History, child: Schedule, time: int) -> bool:

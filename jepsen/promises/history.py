@@ -92,6 +92,8 @@ class Requests:
     # The backfills that must leave out successful times, with the tick at which each started.
     skip_succeeded: dict[str, int] = field(default_factory=dict)
     one_by_one: set[str] = field(default_factory=set)
+    # The periods for which a chain was backfilled, both ends included.
+    chain_backfills: list[tuple[int, int]] = field(default_factory=list)
     # The executions that the node accepted for each batch.
     members: dict[str, list[str]] = field(default_factory=dict)
     limits: dict[str, int | None] = field(default_factory=dict)

@@ -84,7 +84,7 @@ class Trial:
         if self.node.writes != writes:
             self.observe()
         overdue = {violation for violation, since in self.owed_since.items() if self.node.now - since >= MINUTE}
-        self._insist_on(overdue)
+        self._insist_on({violation for violation in overdue if violation.promise != chains.BACKFILLED})
 
     def _begin(self, season: str) -> None:
         self.node.advance(before_clock_change(season, self.node.now) - self.node.now)

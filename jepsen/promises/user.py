@@ -151,6 +151,8 @@ class User:
             self.has_operations = True
             if skip_succeeded:
                 self.history.requests.skip_succeeded[operation["operation"]] = self.history.tick
+            if "chain" in body:
+                self.history.requests.chain_backfills.append((times[0], times[-1]))
             if not overlap and not chain:
                 self.history.requests.one_by_one.add(operation["operation"])
 
