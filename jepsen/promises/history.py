@@ -80,7 +80,8 @@ class Schedule:
         if record["to"] in (None, record["nominal_at"]):
             return [first]
         last = millis(record["to"])
-        return [time for time in range(first, last + 1, GRID) if time in self.times]
+        # A period that began before the schedule got its parent starts at the edit, which is not a scheduled time.
+        return [time for time in range(first + -first % GRID, last + 1, GRID) if time in self.times]
 
 
 @dataclass
