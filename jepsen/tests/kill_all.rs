@@ -194,7 +194,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
     assert_eq!(narrow.expect("an answer").len(), 3);
     let left = backlog(&api, "keyed").await;
     assert_eq!(
-        (&left["leased"], &left["parked"]),
+        (&left["leased"], &left["ready"]),
         (&json!(2), &json!(1)),
         "{left}"
     );

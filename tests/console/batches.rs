@@ -77,7 +77,7 @@ fn a_chain_is_created_with_the_form_and_drawn_for_a_chosen_run() {
     let page = "/t/billing/schedules/report";
     team.submits(form, &[job, report].concat());
     team.shows("/schedules", &["<code>after extract</code>"], &[]);
-    team.shows(page, &["id=\"chain\"", "No runs yet"], &["Backfill"]);
+    team.shows(page, &["id=\"chain\"", "No runs yet", "Backfill"], &[]);
     team.shows(
         "/t/billing/schedules/backup-ledger",
         &["Backfill"],

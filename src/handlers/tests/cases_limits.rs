@@ -110,9 +110,10 @@ async fn a_slot_is_held_for_as_long_as_the_work_renews_its_lease() {
     let shown = nodes
         .good("GET /v1/tenants/default/keys/k", &Value::Null)
         .await;
+    // The leader picks no more than the key's slots, so the others stay in their queue.
     assert_eq!(
-        (&shown["leased"], &shown["parked"]),
-        (&json!(3), &json!(17))
+        (&shown["leased"], &shown["parked"], &shown["ready"]),
+        (&json!(3), &json!(0), &json!(17))
     );
     let done = crew.until_done(20, 450_000).await;
     assert_eq!(crew.most_at_once(), 3);

@@ -100,6 +100,9 @@ fn call_with(name: &str, field: &str, value: Value) -> (&'static str, Value, Str
     if name == "Rule" && matches!(field, "max_occurrences" | "jitter" | "exclude_dates") {
         object["every"] = json!("1h");
     }
+    if field == "parents_within" {
+        *object = json!({"after_schedules": ["parent"]});
+    }
     if name == "ReportItem" {
         let is_failure = field == "retry_in_ms";
         object["action"] = json!(if is_failure { "fail" } else { "release" });

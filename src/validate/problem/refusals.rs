@@ -12,6 +12,7 @@ const NO_TENANT: &str = "the tenant does not exist; create it with PUT /v1/tenan
 const NO_OPERATION: &str = "the operation does not exist; finished operations are kept for 30 days";
 const CHAIN_UNDER_WAY: &str = "the chain is still running this scheduled time; the backfill continues when its last schedule has started";
 const HOSTS_UNKNOWN: &str = "it is no longer known on which hosts the run succeeded; replay it with force to run it on every host";
+const NOT_FINAL: &str = "the execution has not finished; cancel it first";
 const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
 
 impl From<Refusal> for Error {
@@ -39,10 +40,7 @@ impl From<Refusal> for Error {
             Refusal::BatchClosed { state } => return closed(state),
             Refusal::HostOutcomesExpired => (Code::BatchClosed, HOSTS_UNKNOWN),
             Refusal::ChainUnderWay => (Code::Overlap, CHAIN_UNDER_WAY),
-            Refusal::NotAMember { holder } => {
-                let why = "has this id or unique key and is not in the batch, so the batch could not wait for it; use another key, or submit the job without the batch";
-                return blocked(Code::UniqueKeyHeld, &holder, why);
-            }
+            Refusal::NotAMember { holder } => return not_a_member(&holder),
             Refusal::BatchNotFound => (Code::BatchNotFound, NO_BATCH),
             Refusal::TenantNotFound => (Code::TenantNotFound, NO_TENANT),
             Refusal::QueueNotFound => (Code::QueueNotFound, "the queue does not exist"),
@@ -62,10 +60,7 @@ impl From<Refusal> for Error {
                 Code::QueueNotAllowed,
                 "the tenant is not in the queue's allowed_tenants; add it there or use another queue",
             ),
-            Refusal::NotFinal => (
-                Code::NotFinal,
-                "the execution has not finished; cancel it first",
-            ),
+            Refusal::NotFinal => (Code::NotFinal, NOT_FINAL),
             Refusal::ScheduleCompleted => (
                 Code::ScheduleCompleted,
                 "the schedule is completed; give it a new rule with PUT",
@@ -88,6 +83,11 @@ impl From<Refusal> for Error {
         };
         Self::new(code, detail)
     }
+}
+
+fn not_a_member(holder: &ExecutionId) -> Error {
+    let why = "has this id or unique key and is not in the batch, so the batch could not wait for it; use another key, or submit the job without the batch";
+    blocked(Code::UniqueKeyHeld, holder, why)
 }
 
 fn cycle(path: &[ScheduleId]) -> Error {

@@ -187,7 +187,7 @@ fn a_replay_leaves_out_the_hosts_that_a_later_run_of_its_time_repaired() {
     world.settle();
     world.replayed(&run, true);
     world.settle();
-    assert_eq!(world.all_open().len(), 0);
+    assert!(running(&world).is_empty());
 }
 
 #[test]
