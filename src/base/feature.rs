@@ -88,7 +88,7 @@ pub const DELETED_VERSIONS: Feature = Feature(3);
 
 /// A chained schedule reads its parents' recorded runs, keeps its times through edits, and notifies of skips.
 pub const CHAIN_LOOKUPS: Feature = Feature(4);
-/// A retry includes unmet dependents, and follow-ups are submitted each time that a batch ends.
+/// A retry includes unmet dependents, and a batch that fails again submits its follow-ups again.
 pub const BATCH_REPEATS: Feature = Feature(4);
 /// A job outside a batch cannot stand in for a new member.
 pub const STRICT_MEMBERS: Feature = Feature(4);

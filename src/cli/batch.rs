@@ -80,7 +80,7 @@ pub(super) struct Watched {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A follow-up is a job kind, or a whole job as JSON. It is submitted once each time the batch ends.
+A follow-up is a job kind, or a whole job as JSON. It is submitted once, and again if a retried job fails.
 
 Examples:
   batch=$(punctual batch create --queue images --on-success publish --on-failure '{\"kind\": \"alert\", \"queue\": \"ops\"}')

@@ -181,13 +181,7 @@ fn expire(context: &Context<'_>, batch: &mut JobBatch) {
     }
 }
 
-/// Lets a batch end once more, with its follow-ups.
 fn reopen(context: &mut Context<'_>, batch: &mut JobBatch) {
-    if context.has(feature::BATCH_REPEATS) {
-        for (_, submitted) in &mut batch.follow_ups {
-            *submitted = None;
-        }
-    }
     if batch.ended_at.take().is_some() {
         context.usage_mut(batch.tenant).batches += 1;
     }
@@ -254,6 +248,12 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
             .push(Effect::NoteGroup(GroupEvent::HostMissed));
         if planted("missed_host_succeeds") {
             member.end = Some(ExecutionState::Succeeded);
+        }
+    }
+    if execution.state != ExecutionState::Succeeded && context.has(feature::BATCH_REPEATS) {
+        // The follow-ups of an earlier end have not heard of this failure.
+        for (_, submitted) in &mut batch.follow_ups {
+            *submitted = None;
         }
     }
     let was_stopped = batch.is_stopped();

@@ -83,13 +83,12 @@ def test_an_asyncio_batch_fails_and_succeeds_after_a_retry(app, working, ends):
         broken.clear()
         await batch.retry_failed()
         assert (await batch.wait(PATIENCE))["state"] == (await batch.get())["state"] == "succeeded"
-        settle(lambda: len(ends.seen) == 4)
+        settle(lambda: len(ends.seen) == 3)
 
     with working() as settle:
         asyncio.run(main(settle))
     assert sorted(one[:2] for one in ends.seen) == [
         ("on_end", "failed"),
-        ("on_end", "succeeded"),
         ("on_failure", "failed"),
         ("on_success", "succeeded"),
     ]

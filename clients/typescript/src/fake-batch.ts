@@ -10,7 +10,7 @@ export class FakeBatch {
   readonly #body: CreateBatch;
   readonly #submit: (followUp: SubmitExecution) => RecordedJob;
   #intake: "open" | "sealed" | "cancelled" = "open";
-  /** A retry starts a new round, which has its own follow-ups. */
+  /** A retry starts a new round. If that fails too, its follow-ups are submitted again. */
   #round = 0;
 
   constructor(id: string, body: CreateBatch, submit: (followUp: SubmitExecution) => RecordedJob) {
@@ -41,7 +41,7 @@ export class FakeBatch {
     const { state } = this.view();
     if (state !== "succeeded" && state !== "failed") return;
     for (const name of [state === "succeeded" ? "on_success" : "on_failure", "on_end"] as const) {
-      const [followUp, key] = [this.#body[name], `${this.#round} ${name}`];
+      const [followUp, key] = [this.#body[name], `${state === "failed" ? this.#round : 0} ${name}`];
       if (followUp && !this.followUps.has(key)) this.followUps.set(key, this.#submit(followUp));
     }
   }

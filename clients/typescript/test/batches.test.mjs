@@ -55,9 +55,8 @@ async function batchCases(t, newApp, start) {
     broken = undefined;
     await batch.retryFailed();
     assert.equal((await batch.wait()).state, "succeeded");
-    await settle(() => seen.length === 4);
-    const texts = ["onEnd failed", "onEnd succeeded", "onFailure failed", "onSuccess succeeded"];
-    const expected = texts.map((text) => `${text} ${batch.id}`);
+    await settle(() => seen.length === 3);
+    const expected = ["onEnd failed", "onFailure failed", "onSuccess succeeded"].map((text) => `${text} ${batch.id}`);
     assert.deepEqual(seen.sort(), expected);
   });
 

@@ -1,7 +1,7 @@
 //! The steps of a batch: bounded work on its members, its end with the follow-ups, and its removal.
 //!
-//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once each time
-//! that the batch ends.
+//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once, and again
+//! only after a replayed member has failed.
 
 use super::{expire, host_runs, put_member, store};
 use crate::cancel;

@@ -100,7 +100,7 @@ fn a_sealed_batch_accepts_members_only_from_its_own_open_members() {
 }
 
 #[test]
-fn a_retry_replays_the_failures_and_ends_the_batch_again() {
+fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
     let mut world = World::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let members = world.add_members(&id, 2);
@@ -129,7 +129,7 @@ fn a_retry_replays_the_failures_and_ends_the_batch_again() {
     world.succeed(&replay);
     world.settle();
     assert_eq!(world.batch(&id).state(), BatchState::Succeeded);
-    assert_eq!(follow_ups(&world, &id), [RunIf::Succeeded, RunIf::Ended]);
+    assert_eq!(follow_ups(&world, &id), [RunIf::Succeeded]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ class FakeBatch:
         self.id = batch_id
         self.members: list[Enqueued] = []
         self.follow_ups: dict[tuple[int, str], Enqueued] = {}
-        # A retry starts a new round, which has its own follow-ups.
+        # A retry starts a new round. If that fails too, its follow-ups are submitted again.
         self._round = 0
         self._body, self._submit = body, submit
         self._intake = "open"
@@ -45,9 +45,11 @@ class FakeBatch:
                 self._round += 1
 
     def submit_follow_ups(self) -> None:
-        for name in _FOLLOW_UPS.get(self.view()["state"], ()):
-            if name in self._body and (self._round, name) not in self.follow_ups:
-                self.follow_ups[self._round, name] = self._submit(self._body[name])
+        state = self.view()["state"]
+        for name in _FOLLOW_UPS.get(state, ()):
+            key = (0 if state == "succeeded" else self._round, name)
+            if name in self._body and key not in self.follow_ups:
+                self.follow_ups[key] = self._submit(self._body[name])
 
     def view(self) -> dict[str, Any]:
         """The fields of the server's response that a fake can know."""

@@ -172,6 +172,11 @@ impl History {
             done.execution.state == ExecutionState::DeadLettered
                 && (done.replayed_as.is_some() || batch.cancel.is_some())
         });
+        // Each replay that fails lets the follow-ups of a failure be submitted again.
+        let failed_replays = self.members(batch).filter(|done| {
+            done.execution.replay_of.is_some() && done.execution.state != ExecutionState::Succeeded
+        });
+        let most = 1 + failed_replays.count();
         for (run_if, _) in &batch.follow_ups {
             let jobs = self.ended.iter().map(|done| &done.execution);
             let submitted: Vec<_> = jobs
@@ -183,8 +188,9 @@ impl History {
                 .collect();
             counters.add("follow_ups", submitted.len() as u64);
             let allowed = match batch.state().meets(*run_if) {
-                true => 1..=1,
-                false if may_have_failed && *run_if != RunIf::Succeeded => 0..=1,
+                true if *run_if == RunIf::Succeeded => 1..=1,
+                true => 1..=most,
+                false if may_have_failed && *run_if != RunIf::Succeeded => 0..=most,
                 false => 0..=0,
             };
             if !allowed.contains(&submitted.len()) {
