@@ -61,7 +61,9 @@ def _check_follow_up(history: History, job: Json) -> Violations:
     attempts = [[member, *(e for e in replays if history.lineage(e)[-1] is member)] for member in added]
     states = [{e["state"] for e in tries} for tries in attempts]
     # One jump of the clock can pass both a batch's expiry and its retention period.
-    is_expired = key not in history.batches or history.batches[key]["state"] == "expired"
+    state = history.batches[key]["state"] if key in history.batches else "expired"
+    # An expired batch is shown as running for as long as a quota blocks one of its follow-ups.
+    is_expired = state == "expired" or (state == "running" and key not in history.requests.sealed)
     if job["kind"] == "on_success":
         is_due = all("succeeded" in seen for seen in states)
     else:

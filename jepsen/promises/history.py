@@ -95,6 +95,7 @@ class Requests:
     one_by_one: set[str] = field(default_factory=set)
     # The periods for which a chain was backfilled, both ends included.
     chain_backfills: list[tuple[int, int]] = field(default_factory=list)
+    sealed: set[str] = field(default_factory=set)
     # The executions that the node accepted for each batch.
     members: dict[str, list[str]] = field(default_factory=dict)
     limits: dict[str, int | None] = field(default_factory=dict)

@@ -192,7 +192,9 @@ class User:
         """Seals, cancels or retries a batch. A run on every host is a batch too."""
         states = {"seal": ["open"], "cancel": ["open", "running"], "retry": ["failed"]}[verb]
         if found := [key for key, batch in self.history.batches.items() if batch["state"] in states]:
-            self._try("POST", f"{self.tenant}/batches/{found[-1 - position % len(found)]}:{verb}")
+            key = found[-1 - position % len(found)]
+            if self._try("POST", f"{self.tenant}/batches/{key}:{verb}") and verb == "seal":
+                self.history.requests.sealed.add(key)
 
     def cancel(self, position: int = 0, mode: str | None = None) -> None:
         if execution := self._pick(position, lambda e: e["state"] not in ENDED):

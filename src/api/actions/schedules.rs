@@ -11,8 +11,9 @@ use crate::call::Call;
 use crate::chains::check_parents;
 use crate::locks::Held;
 use crate::reads::{self, tenant_no, total_open, view_schedule};
+use punctual_base::feature;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
-use punctual_base::rule::When;
+use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::{self, identity};
@@ -267,6 +268,8 @@ fn planned(
                 let former = reads::compile(api, call, &put.tenant, (row, status))?;
                 let remains = planner::remains(status, &former, now);
                 (dropped, kept) = (remains.skipped, remains.kept);
+                let left = paused_upstream(api, call, put, (row, status), &definition, now)?;
+                dropped.extend(left);
                 planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
             };
             if !has_ended && !matches!(status.state, ScheduleState::Paused(_)) {
@@ -327,6 +330,41 @@ fn dropped_record(
         blocker: None,
         local: None,
         parent: None,
+    }))
+}
+
+/// The times that passed while the schedule that gives a chain its times was paused, if an edit takes a child out of that
+/// chain. That schedule reports them only when it resumes, which the child would no longer hear.
+fn paused_upstream(
+    api: &Api,
+    call: &Call,
+    put: &Put,
+    (row, status): (&Schedule, &ScheduleStatus),
+    definition: &Definition,
+    now: Timestamp,
+) -> Result<Option<SkipRecord>, Error> {
+    let reader = api.state(call);
+    let source_of = |rule: &RuleSpec| match rule.parent_ids().first() {
+        Some(first) => reader.time_source(row.tenant, first),
+        None => Ok(None),
+    };
+    let Some((source, mut theirs)) = source_of(&row.spec.rule)? else {
+        return Ok(None);
+    };
+    let stays = source_of(&definition.spec.rule)?.is_some_and(|(new, _)| new.id == source.id);
+    let is_paused = matches!(theirs.state, ScheduleState::Paused(_));
+    if stays || !is_paused || !reader.cluster.has(feature::CHAIN_LOOKUPS) {
+        return Ok(None);
+    }
+    drop(reader);
+    let rule = reads::compile(api, call, &put.tenant, (&source, &theirs))?;
+    let own = status.decided_until.unwrap_or(status.cursor);
+    theirs.cursor = theirs.cursor.max(status.cursor).max(own);
+    let mut skipped = planner::remains(&theirs, &rule, now).skipped.into_iter();
+    let paused = skipped.find(|record| record.reason == SkipReason::Paused);
+    Ok(paused.map(|record| SkipRecord {
+        reason: SkipReason::Superseded,
+        ..record
     }))
 }
 

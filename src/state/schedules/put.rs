@@ -234,6 +234,10 @@ fn replace(
         skips::record(context, former, &mut status, record)?;
         if record.reason == SkipReason::Superseded && context.has(feature::CHAIN_LOOKUPS) {
             chains::report_skip(context, former, record)?;
+            if former.spec.rule.parents().is_some() {
+                // A new first parent must not give these times a second outcome.
+                status.decided_until = status.decided_until.max(Some(record.to));
+            }
         }
     }
     steps::decide(context, former, &mut status, kept)?;

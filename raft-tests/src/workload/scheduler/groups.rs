@@ -172,11 +172,6 @@ impl History {
             done.execution.state == ExecutionState::DeadLettered
                 && (done.replayed_as.is_some() || batch.cancel.is_some())
         });
-        // Each replay that fails lets the follow-ups of a failure be submitted again.
-        let failed_replays = self.members(batch).filter(|done| {
-            done.execution.replay_of.is_some() && done.execution.state != ExecutionState::Succeeded
-        });
-        let most = 1 + failed_replays.count();
         for (run_if, _) in &batch.follow_ups {
             let jobs = self.ended.iter().map(|done| &done.execution);
             let submitted: Vec<_> = jobs
@@ -187,6 +182,13 @@ impl History {
                 })
                 .collect();
             counters.add("follow_ups", submitted.len() as u64);
+            // A failure after a retry repeats the follow-ups, whether it is a replay's or that of a member which a replay added.
+            let first = submitted.iter().map(|job| job.created_at).min();
+            let later_failures = self.members(batch).filter(|done| {
+                let job = &done.execution;
+                job.state != ExecutionState::Succeeded && first <= Some(job.created_at)
+            });
+            let most = 1 + later_failures.count();
             let allowed = match batch.state().meets(*run_if) {
                 true if *run_if == RunIf::Succeeded => 1..=1,
                 true => 1..=most,

@@ -117,6 +117,23 @@ async fn a_backfill_runs_a_parent_again_whose_result_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_child_that_leaves_a_paused_parent_records_the_times_of_the_pause() {
+    let site = Site::new(3337).await;
+    site.put("a", json!({"rule": {"every": "10s"}})).await;
+    site.put("b", json!({"after_schedules": ["a"]})).await;
+    site.post("schedules/a:pause", json!({})).await;
+    site.0.cluster.pass(25_000).await;
+    site.put("b", nightly("0 2")).await;
+    site.post("schedules/a:resume", json!({})).await;
+    let parent = site.items("schedules/a/occurrences").await.remove(0);
+    let child = site.items("schedules/b/occurrences").await;
+    assert_eq!(each(&child, "reason"), ["superseded"]);
+    for field in ["nominal_at", "to", "count"] {
+        assert_eq!(child[0][field], parent[field]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_chain_is_backfilled_from_any_of_its_schedules() {
     for (seed, named) in (3340..).zip(["extract", "clean", "report", "mail"]) {
         let site = pipeline(seed).await;
