@@ -73,6 +73,8 @@ fn the_rust_library_passes_every_case_and_the_shared_suite() {
     let program = [
         "env",
         "IS_LIBRARY_PROGRAM=1",
+        // Resolving a failed job's backtrace in this large program takes seconds of the case's time limit.
+        "RUST_BACKTRACE=0",
         this.to_str().expect("text"),
         "--exact",
         name,
