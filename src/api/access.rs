@@ -1,14 +1,14 @@
-//! Who may do what.
+//! Authenticates requests and checks their permissions.
 //!
-//! Purpose: a bearer token becomes a set of [`Rights`] in one function ([`Api::rights_of`]), and `dispatch` holds each call
-//! against them by the columns of the table of calls ([`judge`]), and the execution or schedule that a path names
-//! (`check_named`). Handlers ask [`Rights`] only about what a call names in its body, and narrow lists to what the
-//! caller reaches. Callers: `dispatch`, handlers, `node` (`tend_access`).
+//! [`Api::rights_of`] turns a bearer token into [`Rights`]. `dispatch` checks those against the route's requirements
+//! ([`authorize`]), and against the execution or schedule in the path (`check_path_object`). Handlers only check the
+//! objects named in a request body, and filter lists to the items that the caller can access.
+//!
 //! Invariants:
-//! 1. A secret is hashed where it arrives. Between nodes only the hash travels, on a connection of the peers' own, and the
-//!    leader judges again.
-//! 2. A row that says nothing of rights is for admins.
-//! 3. What a token does not reach is answered as if it were not there, whether it is or not.
+//! 1. The receiving node hashes the secret. Only the hash travels between nodes, on their peer connections, and the
+//!    leader checks it again.
+//! 2. A route that declares no required right is admin-only.
+//! 3. An object that the token cannot access is reported as not found, whether or not it exists.
 
 pub mod first;
 pub mod notes;
@@ -35,32 +35,31 @@ use punctual_model::command::outcome::Refusal;
 use punctual_state::resident::Resident;
 use punctual_validate::problem::{Code, Error};
 
-/// Begins every token, so that people and scanners for leaked secrets know one.
+/// The prefix of every token, so that people and secret scanners can recognise tokens.
 pub const PREFIX: &str = "punctual_";
-/// Letters of a token: the prefix, and 256 bits in hexadecimal digits.
+/// Length of a token: the prefix, plus 256 bits as hexadecimal digits.
 const LETTERS: usize = PREFIX.len() + 64;
 
-/// Who has to say who they are.
+/// Whether requests must be authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Login {
-    /// Nobody can: a node in development, which knows no tokens.
+    /// Authentication is disabled: a development node, which has no tokens.
     #[default]
     Off,
-    /// Nobody has to: whoever sends no token may do everything (`insecure_no_auth`).
+    /// A request without a token may do everything (`insecure_no_auth`).
     Optional,
-    /// Everybody.
+    /// Requests need a valid token.
     Required,
 }
 
-/// What came with a request.
+/// The proof of identity that came with a request.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Credential {
-    /// Nothing.
     #[default]
     None,
     /// The hash of a token.
     Token(SecretHash),
-    /// The word of a node, that it asks nobody who they are, or asks by itself.
+    /// A node vouches for the request, because it made the request itself or does not require tokens.
     Vouched,
 }
 
@@ -75,10 +74,10 @@ impl fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// Of an `Authorization` header.
+    /// Parses an `Authorization` header.
     ///
     /// # Errors
-    /// `unauthenticated`; the text says nothing of the header.
+    /// `unauthenticated`. The message never quotes the header.
     pub fn of_header(text: &str) -> Result<Self, Error> {
         let token = text.split_once(' ').and_then(|(scheme, token)| {
             let is_bearer = scheme.eq_ignore_ascii_case("bearer");
@@ -92,7 +91,7 @@ impl Credential {
         }
     }
 
-    /// As it travels between nodes; `None`: it does not.
+    /// Encodes the credential for forwarding to another node. Returns `None` if there is no credential.
     #[must_use]
     pub fn to_peer(self) -> Option<String> {
         match self {
@@ -105,7 +104,7 @@ impl Credential {
         }
     }
 
-    /// Reads what another node sent.
+    /// Parses a credential that another node forwarded.
     #[must_use]
     pub fn of_peer(text: &str) -> Self {
         if text == "vouched" {
@@ -123,42 +122,41 @@ impl Credential {
     }
 }
 
-/// What is stored of a token. One pass of SHA-256 is enough: nobody tries out 256 random bits, and a slow hash, made for
-/// passwords, would be paid by every call.
+/// Hashes a token for storage. One pass of SHA-256 is enough, because 256 random bits cannot be guessed. A slow
+/// password hash would add its cost to every request.
 #[must_use]
 pub fn hash(token: &str) -> SecretHash {
     Sha256::digest(token.as_bytes()).into()
 }
 
-/// Compares in a time that says nothing of where two hashes differ.
+/// Compares two hashes in constant time.
 fn is_same(a: &SecretHash, b: &SecretHash) -> bool {
     let differing = a.iter().zip(b).fold(0, |seen, (a, b)| seen | (a ^ b));
     std::hint::black_box(differing) == 0
 }
 
-/// What a call asks of its caller.
+/// The permission that an endpoint requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// Nothing: health, and what the program tells everybody.
+    /// No token is needed: health checks and public information.
     Open,
-    /// Any token.
+    /// Any valid token is enough.
     Known,
-    /// To read.
     Read,
-    /// To submit, plan and cancel work.
+    /// Permission to submit, schedule and cancel jobs.
     Produce,
-    /// To claim work and report on it.
+    /// Permission to claim jobs and report their results.
     Work,
-    /// To drain workers and sign them off: who works with them, and an operator.
+    /// Permission to drain workers and sign them off. Both workers and operators have it.
     SignOff,
-    /// To pause, limit and free what belongs to others.
+    /// Permission to pause, limit and unblock other users' jobs.
     Operate,
-    /// Everything else.
+    /// Permission for everything that the other rights do not cover.
     Administer,
 }
 
 impl Right {
-    /// Roles that have it, for messages and the document; empty: it takes none.
+    /// The roles that have this right. Empty if no role is needed. Error messages and the OpenAPI document list them.
     #[must_use]
     pub const fn roles(self) -> &'static [Role] {
         use Role::{Admin, Operator, Producer, Viewer, Worker};
@@ -174,12 +172,12 @@ impl Right {
     }
 }
 
-/// What a caller may do.
+/// A caller's identity and permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights {
-    /// By this name in the audit log.
+    /// The caller's name in the audit log.
     pub actor: Actor,
-    /// The token; `None`: nobody was asked for one, and everything is allowed.
+    /// The caller's token. `None` means that no token was required, and everything is allowed.
     pub token: Option<Arc<Token>>,
     /// The share of the node's capacity that the caller uses; `None` if it can access all tenants.
     pub share: Option<Arc<str>>,
@@ -193,7 +191,7 @@ impl Rights {
             .is_some_and(|token| !token.spec.collections.is_empty())
     }
 
-    /// Everything, for somebody without a name.
+    /// Unrestricted rights for an anonymous caller.
     #[must_use]
     pub const fn everything() -> Self {
         Self {
@@ -203,7 +201,7 @@ impl Rights {
         }
     }
 
-    /// Whether one of the roles has a right.
+    /// Whether one of the caller's roles has `right`.
     #[must_use]
     pub fn may(&self, right: Right) -> bool {
         let roles = right.roles();
@@ -211,21 +209,21 @@ impl Rights {
         roles.is_empty() || self.token.as_ref().is_none_or(has)
     }
 
-    /// Whether a tenant of this name is reached.
+    /// Whether the token can access the tenant `name`.
     #[must_use]
     pub fn reaches_tenant(&self, name: &str) -> bool {
         let names = self.token.as_ref().and_then(|t| t.spec.tenants.as_ref());
         names.is_none_or(|names| names.iter().any(|wanted| covers(wanted, name)))
     }
 
-    /// Whether a queue of this name is reached.
+    /// Whether the token can access the queue `name`.
     #[must_use]
     pub fn reaches_queue(&self, name: &str) -> bool {
         let names = self.token.as_ref().and_then(|t| t.spec.queues.as_ref());
         names.is_none_or(|names| names.iter().any(|wanted| covers(wanted, name)))
     }
 
-    /// Whether every queue is reached.
+    /// Whether the token can access all queues.
     #[must_use]
     pub fn reaches_all_queues(&self) -> bool {
         self.token.as_ref().is_none_or(|t| t.spec.queues.is_none())
@@ -237,21 +235,22 @@ impl Rights {
         self.token.as_ref().is_none_or(|t| t.spec.tenants.is_none())
     }
 
-    /// Whether every tenant and every queue is reached.
+    /// Whether the token can access all tenants and all queues.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let is_whole = |t: &Arc<Token>| t.spec.tenants.is_none() && t.spec.queues.is_none();
         self.token.as_ref().is_none_or(is_whole)
     }
 
-    /// Whether payloads, results, progress and errors are shown.
+    /// Whether the caller may read payloads, results, progress and errors.
     #[must_use]
     pub fn sees_payloads(&self) -> bool {
         self.token.as_ref().is_none_or(|t| t.spec.sees_payloads)
     }
 }
 
-/// A token's name in the audit log. A token chooses the names of the tokens that it mints, so those always carry its name.
+/// A token's name in the audit log. A derived token's name always includes its parent's, because the parent can choose
+/// any name for it.
 fn actor_of(token: &Token) -> Actor {
     let name = token.id.as_str();
     let is_derived = |parent: &TokenId| {
@@ -265,7 +264,8 @@ fn actor_of(token: &Token) -> Actor {
     })
 }
 
-/// Tokens for the same tenants use the same share. A minted token uses its parent's, or minting would multiply the share.
+/// The name of the capacity share that a token uses. Tokens for the same tenants use the same share. A derived token
+/// uses its parent's share, so that deriving tokens gains no capacity.
 fn share_of(resident: &Resident, token: &Token) -> Option<Arc<str>> {
     let parent = token.spec.parent.as_ref();
     let parent = parent.and_then(|id| resident.tokens.get(id));
@@ -297,7 +297,7 @@ pub fn covers(wanted: &str, name: &str) -> bool {
     }
 }
 
-/// Whether a caller may make a call, by the columns of its row.
+/// Checks the caller's rights against the route's requirements, and against the tenant and queue in the path.
 ///
 /// # Errors
 /// `tenant_not_found`, `queue_not_found`, `forbidden`.
@@ -358,7 +358,8 @@ fn no_token() -> Error {
 }
 
 impl Api {
-    /// What a token allows: the one place where a bearer token becomes rights. `None`: it is not known, or over.
+    /// Looks up a token's rights. This is the only place where a bearer token becomes rights. Returns `None` if the
+    /// token is unknown or has expired.
     pub fn rights_of(&self, hash: &SecretHash) -> Option<Rights> {
         let now = self.leader.now();
         let resident = self.replica.resident();
@@ -376,7 +377,7 @@ impl Api {
         })
     }
 
-    /// The share that a request uses before it is authenticated. All unknown tokens use one share.
+    /// The capacity share that a request uses before it is authenticated. All unknown tokens use one share.
     pub fn share_of(&self, credential: Credential) -> Option<Arc<str>> {
         let Credential::Token(hash) = credential else {
             return None;
@@ -388,7 +389,8 @@ impl Api {
         }
     }
 
-    /// Looks at the `Authorization` header before the body is read: nobody's body is.
+    /// Checks the `Authorization` header before the body is read, so that the node reads no body of a request that
+    /// lacks a required token.
     ///
     /// # Errors
     /// `auth_not_configured`, `unauthenticated`.
@@ -410,10 +412,10 @@ impl Api {
         found
     }
 
-    /// Finds out who calls and whether they may, and notes both.
+    /// Authenticates and authorises a request, and records the token's use or the denial.
     ///
     /// # Errors
-    /// `unauthenticated`, `too_many_requests`, and those of [`judge`].
+    /// `unauthenticated`, `too_many_requests`, and the errors of [`authorize`].
     pub(crate) async fn admit(
         &self,
         route: &Route,
@@ -440,14 +442,14 @@ impl Api {
         });
         match &judged {
             Ok(()) => notes::note_use(self, &call.rights),
-            // Who passes a call on has noted it.
+            // Only the node that received the request from the client records denials.
             Err(_) if origin == Origin::Peer => {}
             Err(error) => notes::note_denial(self, route, &call.actor, error.code),
         }
         judged
     }
 
-    /// Notes what the handler of a call denied, because of what its body names.
+    /// Records a denial if the handler rejected the request because of an object named in its body.
     pub(crate) fn note_handled(&self, route: &Route, actor: &Actor, result: &Result<Reply, Error>) {
         let is_denial =
             |error: &&Error| matches!(error.code, Code::Forbidden | Code::QueueNotAllowed);
@@ -456,7 +458,7 @@ impl Api {
         }
     }
 
-    /// The rights of a token that this node may not have heard of yet.
+    /// Looks up a token's rights. A follower catches up with the leader before it rejects a token, which may be new.
     async fn look_up(&self, hash: &SecretHash) -> Result<Rights, Error> {
         if let Some(rights) = self.rights_of(hash) {
             return Ok(rights);
@@ -467,7 +469,7 @@ impl Api {
             return Err(Error::new(Code::TooManyRequests, detail).after(Millis::secs(1)));
         }
         if !self.leader.in_office() {
-            // Without a majority the state as it is here decides, unless a restart has left it behind.
+            // If no majority is reachable, use the local state, unless this node is still catching up after a restart.
             let is_recovered = self.consensus.status().recovered;
             let newest = self.consensus.read_barrier().await;
             if !is_recovered {
@@ -482,7 +484,7 @@ impl Api {
         self.rights_of(hash).ok_or_else(unknown)
     }
 
-    /// Whether a caller that was admitted still is one, after the newest state has arrived.
+    /// Checks that an authenticated caller's token is still valid in the latest state.
     ///
     /// # Errors
     /// `unauthenticated`.
@@ -499,7 +501,8 @@ impl Api {
     }
 }
 
-/// Messages quote logs, so a token must not send them anywhere unless it may read them.
+/// Checks that the caller may define a channel. Notifications quote job logs, so the token must be allowed to read
+/// those.
 pub fn may_define(rights: &Rights) -> Result<(), Error> {
     let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
     match rights.sees_payloads() {
@@ -508,7 +511,8 @@ pub fn may_define(rights: &Rights) -> Result<(), Error> {
     }
 }
 
-/// Who authors or approves. A token chooses the names of those that it mints, so they count as itself.
+/// The identity that authors or approves a change. A derived token counts as its parent, which can choose any name for
+/// it.
 pub fn person(call: &Call) -> String {
     let parent = call
         .rights

@@ -1,6 +1,4 @@
-//! One request, read: path, query, headers and body, with who asks.
-//!
-//! Callers: `dispatch` makes it, handlers read it. It is also what a node forwards to the leader.
+//! Defines an API request, before and after routing, and parses its path, query, headers and body for handlers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +15,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_validate::{body, defaults};
 use punctual_wire::limits::{self, Bound};
 
-/// What a caller sent, before it is routed. Header names are in lower case; only those of [`HEADERS`] are kept.
+/// A request before routing. Nodes also forward requests to the leader in this form. Only the headers in [`HEADERS`]
+/// are kept, with lower-case names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// `GET`, `PUT`, …
@@ -26,18 +25,16 @@ pub struct Request {
     pub path: String,
     /// Query, still percent-encoded, without the question mark.
     pub query: String,
-    /// Name and value.
     pub headers: Vec<(String, String)>,
-    /// Who asks, as far as they proved it.
     pub credential: Credential,
     pub body: Bytes,
-    /// Id of the request: the caller's own or one of ours.
+    /// The request id that the client sent, or a generated one.
     pub request_id: String,
-    /// Time at which the node began to read it, on its own clock; for the log line only.
+    /// When the node began to read the request, by its own clock. Used only for logging.
     pub began: Timestamp,
 }
 
-/// Headers that mean something to a handler.
+/// The request headers that handlers use.
 pub const HEADERS: &[&str] = &[
     "idempotency-key",
     "if-match",
@@ -48,7 +45,7 @@ pub const HEADERS: &[&str] = &[
 ];
 
 impl Request {
-    /// Whether its `Prefer` header names `preference`. Unknown preferences are ignored, as RFC 7240 asks.
+    /// Whether the `Prefer` header names `preference`. Unknown preferences are ignored, as RFC 7240 requires.
     pub fn prefers(&self, preference: &str) -> bool {
         let lists = self.headers.iter().filter(|(name, _)| name == "prefer");
         let mut wishes = lists.flat_map(|(_, list)| list.split([',', ';']));
@@ -97,55 +94,54 @@ fn number(query: &[(String, String)], name: &str, bound: &Bound) -> Result<Optio
     }
 }
 
-/// How long a call with this query waits; see [`Call::wait`].
+/// Reads `wait_ms` from a query. See [`Call::wait`].
 pub fn wait(query: &[(String, String)]) -> Result<Millis, Error> {
     let asked = number(query, "wait_ms", &limits::WAIT_MS)?;
     Ok(Millis(asked.unwrap_or(defaults::READ_WAIT_MS)))
 }
 
-/// A routed request.
+/// A request that has been matched to a route, with its caller's identity and permissions.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub request: Request,
-    /// Parts of the path by name, decoded.
+    /// Decoded path parameters, by name.
     pub path: BTreeMap<&'static str, String>,
-    /// Query parameters, decoded, in order. Their names are known to the route.
+    /// Decoded query parameters, in order. The route declares all of them.
     pub query: Vec<(String, String)>,
-    /// Who asks.
+    /// The caller's name for the audit log.
     pub actor: Actor,
-    /// What they may do.
     pub rights: Arc<Rights>,
     /// The copy of the state that a dry run reads and changes; `None`: it is not a dry run.
     pub rehearsal: Option<Arc<Rehearsal>>,
 }
 
 impl Call {
-    /// The body, which must be there.
+    /// Parses the required JSON body.
     ///
     /// # Errors
-    /// As [`body::read`].
+    /// The errors of [`body::read`].
     pub fn body<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
         body::read(&self.request.body)
     }
 
-    /// The body, or its defaults.
+    /// Parses the JSON body, or returns the default value if there is none.
     ///
     /// # Errors
-    /// As [`body::read`].
+    /// The errors of [`body::read`].
     pub fn body_or_default<T: serde::de::DeserializeOwned + Default>(&self) -> Result<T, Error> {
         body::read_or_default(&self.request.body)
     }
 
-    /// A part of the path; empty when the route has no such part.
+    /// A path parameter, or an empty string if the route has no such parameter.
     #[must_use]
     pub fn part(&self, name: &str) -> &str {
         self.path.get(name).map_or("", String::as_str)
     }
 
-    /// The tenant of the path.
+    /// The tenant named in the path.
     ///
     /// # Errors
-    /// `tenant_not_found`: nothing has an invalid name.
+    /// `tenant_not_found` if the name is invalid, because no such tenant can exist.
     pub fn tenant(&self) -> Result<TenantId, Error> {
         TenantId::new(self.part("tenant")).map_err(|e| no_name("tenant", Code::TenantNotFound, &e))
     }
@@ -158,7 +154,7 @@ impl Call {
         QueueId::new(self.part("queue")).map_err(|e| no_name("queue", Code::InvalidParameter, &e))
     }
 
-    /// Whether the caller reaches a queue that the body names, or that a schedule of theirs has.
+    /// Checks that the caller can access a queue that the body or a schedule names.
     ///
     /// # Errors
     /// `queue_not_allowed`.
@@ -181,10 +177,10 @@ impl Call {
             .map_err(|e| no_name("schedule", Code::InvalidParameter, &e))
     }
 
-    /// The execution of the path.
+    /// The execution named in the path.
     ///
     /// # Errors
-    /// `execution_not_found`: nothing has an invalid name.
+    /// `execution_not_found` if the id is invalid, because no such execution can exist.
     pub fn execution(&self) -> Result<ExecutionId, Error> {
         ExecutionId::new(self.part("execution"))
             .map_err(|e| no_name("execution", Code::ExecutionNotFound, &e))
@@ -250,14 +246,14 @@ impl Call {
         self.flag("dry_run")
     }
 
-    /// A revision as answers tell it. What a dry run would give has none yet.
+    /// Formats a revision for a response. Returns `None` for a revision that exists only in a dry run.
     #[must_use]
     pub fn told(&self, revision: Revision) -> Option<String> {
         let copy = self.rehearsal.as_ref();
         (!copy.is_some_and(|copy| copy.made(revision))).then(|| revision.to_string())
     }
 
-    /// The id of an execution as answers tell it. What a dry run would create has none yet, unless it was chosen.
+    /// Formats an execution id for a response. Returns `None` for an id that a dry run generated.
     #[must_use]
     pub fn told_id(&self, id: &ExecutionId) -> Option<String> {
         let copy = self.rehearsal.as_ref();
@@ -272,10 +268,10 @@ impl Call {
         wait(&self.query)
     }
 
-    /// Why, for the audit log: the body's own reason, else the one in the query.
+    /// The reason for the audit log, from the body or else from the query.
     ///
     /// # Errors
-    /// `invalid_request` for a reason that is too long.
+    /// `invalid_request` if the reason is too long, or `invalid_parameter` if the two reasons differ.
     pub fn reason(&self, of_body: Option<String>) -> Result<Option<String>, Error> {
         let mut issues = Issues::default();
         let of_query = self.param("reason")?.map(str::to_owned);
@@ -292,10 +288,10 @@ impl Call {
         Ok(reason.filter(|r| !r.is_empty()))
     }
 
-    /// What the request demands of the object, from `If-Match`, `If-None-Match` and the body's `revision`.
+    /// The request's precondition, from `If-Match`, `If-None-Match` and the body's `revision`.
     ///
     /// # Errors
-    /// `invalid_parameter`, or `invalid_request` when the two revisions differ.
+    /// `invalid_parameter` for an invalid or contradictory header, or `invalid_request` for an invalid `revision`.
     pub fn expect(&self, of_body: Option<&str>) -> Result<Expect, Error> {
         if_none_match(&self.request)?;
         let none = self.request.header("if-none-match")?.is_some();

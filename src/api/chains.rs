@@ -17,7 +17,8 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{Span, Warning};
 
-/// Times of a first parent that are compared with another parent's before a warning is given.
+/// Maximum number of the first parent's scheduled times that are compared with another parent's before warning that
+/// they never match.
 const TIMES_COMPARED: usize = 400;
 
 /// A schedule, unless it does not exist or the caller cannot access its queue.
@@ -59,7 +60,8 @@ pub(crate) fn check_parents(
     }
 }
 
-/// Rejects `include_upstream` below a schedule that the caller cannot access, whose failures its workers would see.
+/// Rejects `include_upstream` if the caller cannot access an ancestor schedule, because the caller's workers would see
+/// that schedule's failures.
 fn check_ancestors(
     reader: &Reader<'_>,
     rights: &Rights,
@@ -86,7 +88,7 @@ fn check_ancestors(
     Ok(())
 }
 
-/// Notes that entry `index` of `after_schedules` names no schedule.
+/// Adds a validation error: entry `index` of `after_schedules` names no schedule.
 pub fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
     let detail = format!(
         "the schedule {parent} does not exist in this tenant; create it first, or correct the name"
@@ -95,8 +97,8 @@ pub fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
     issues.add(&list.index(index), "schedule_not_found", detail);
 }
 
-/// The rule that gives a stored schedule its times, unless the caller cannot access the schedule. The caller must not hold the
-/// state.
+/// The compiled rule that determines a schedule's times; for a chained schedule, an ancestor's rule. Returns `None` if
+/// the token cannot access the schedule. Must not be called with the state lock held.
 pub fn times_of(
     api: &Api,
     rights: &Rights,
@@ -147,7 +149,8 @@ pub fn never_meets(
     })
 }
 
-/// Whether `other` has a time within `window` of an upcoming time of `first`, or that cannot be known.
+/// Whether `other` has a scheduled time within `window` of an upcoming time of `first`. Also `true` if that cannot be
+/// determined.
 fn meet(first: &Compiled, other: &Compiled, window: Millis, now: Timestamp) -> bool {
     if first.after_end().or(other.after_end()).is_some() {
         return window > Millis::ZERO;

@@ -1,7 +1,7 @@
-//! Cursors of lists: opaque, with the filters bound in.
+//! Paginates lists with opaque cursors, which contain the position and the filters.
 //!
-//! Callers: list handlers. Invariants: a cursor works for the list that gave it only; a changed filter beside it is
-//! refused, so that a page never mixes two questions.
+//! Invariants: a cursor works only for the list that returned it. A request that changes the filters is rejected, so
+//! all pages belong to the same query.
 
 use std::collections::BTreeMap;
 
@@ -17,27 +17,27 @@ use punctual_validate::defaults;
 use punctual_validate::problem::{Code, Error, unwritable};
 use punctual_wire::{Json, Page, limits};
 
-/// Query parameters that belong to no filter.
+/// Query parameters that are not filters.
 const NO_FILTER: &[&str] = &["page_size", "cursor", "view", "consistency", "min_index"];
 
 type Content = (String, Vec<(String, String)>, Vec<u8>);
 
-/// What a list call asks for.
+/// The parameters of a list request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListQuery {
-    /// Most items.
+    /// Maximum number of items in the page.
     pub page_size: usize,
     /// Filters, by name.
     pub filters: BTreeMap<String, String>,
     /// Where the page begins; `None`: at the start.
     pub position: Option<Vec<u8>>,
-    /// Payloads are shown.
+    /// Whether items include their payloads.
     pub is_full: bool,
     list: String,
 }
 
 impl ListQuery {
-    /// Reads page size, cursor, view and filters of `call`. The route knows the parameter names.
+    /// Reads the page size, cursor, view and filters of a request. The router has already rejected unknown parameters.
     ///
     /// # Errors
     /// `invalid_parameter`, `invalid_cursor`.
@@ -109,7 +109,7 @@ impl ListQuery {
         encode(&(self.list.clone(), filters, position))
     }
 
-    /// How much a page of it holds.
+    /// The size limits of the requested page.
     #[must_use]
     pub const fn size(&self) -> Size {
         Size {
@@ -118,7 +118,6 @@ impl ListQuery {
         }
     }
 
-    /// A filter's value.
     #[must_use]
     pub fn filter(&self, name: &str) -> Option<&str> {
         self.filters.get(name).map(String::as_str)
@@ -166,8 +165,8 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     first
 }
 
-/// A page of what is held in memory, in the order of its names. It ends at a number of bytes too: a name may carry a few
-/// bytes or a thousand weights.
+/// Returns one page of in-memory items, which must be sorted by name. The page also has a byte limit, because items
+/// vary in size: a queue can have a thousand tenant weights.
 pub fn page_of<K: AsRef<str>, T: Serialize>(
     query: &ListQuery,
     all: impl Iterator<Item = (K, T)>,

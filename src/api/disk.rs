@@ -1,20 +1,18 @@
-//! Judges the free space of a node's disk against its reserve.
-//!
-//! Callers: the overview, and the node's own watch over its disk.
+//! Compares the free space on a node's disk with `disk_reserve`, and formats a warning if space is low.
 
-/// How much space is left; the worst last.
+/// How much disk space is left, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
     /// At least one and a half times the reserve.
     Enough,
-    /// Less than that.
+    /// At least the reserve, but less than one and a half times the reserve.
     Low,
     /// Less than the reserve: a leader rejects new work.
     Reserved,
 }
 
 impl Space {
-    /// Judges `free` bytes.
+    /// Classifies `free` bytes of disk space.
     #[must_use]
     pub const fn of(free: u64, reserve: u64) -> Self {
         if free < reserve {
@@ -26,7 +24,7 @@ impl Space {
         }
     }
 
-    /// The rest of a sentence whose subject is the disk; `None` if there is enough space.
+    /// A warning to put after the disk's name, such as "is running low: …". Returns `None` if there is enough space.
     #[must_use]
     pub fn warning(self, free: u64, reserve: u64) -> Option<String> {
         let (free, reserve) = (free >> 20, reserve >> 20);

@@ -1,16 +1,14 @@
-//! Which node answers, and how.
+//! Routes a request, runs the checks that all endpoints share, and either handles the request or forwards it to the
+//! leader. Also waits for the read barrier of a linearizable read, and copies the state for a dry run.
 //!
-//! Purpose: route a request, check what every call has in common, pass it to the leader where only the leader can
-//! answer, wait for the read barrier where the answer must be linearizable, and give a dry run its copy of the state.
-//! Callers: `server`, `forward`.
 //! Invariants:
-//! 1. A default read begins after a read barrier: it sees every write acknowledged before the request came.
-//! 2. A forwarded request is answered or refused here, never forwarded again.
-//! 3. Whatever goes wrong becomes a problem answer with the request's id.
-//! 4. A node that was restarted shows no state from before what it may have shown already.
-//! 5. Nothing runs, and nothing goes to the leader, before its caller was admitted ([`crate::access`]); the leader looks again.
-//!    No handler runs for an execution or schedule that the caller does not reach.
-//! 6. While the leader's disk is nearly full, nothing that adds work is written.
+//! 1. By default, a read starts after a read barrier, so it sees every write acknowledged before the request arrived.
+//! 2. A forwarded request is handled or rejected here, never forwarded again.
+//! 3. Every error becomes a problem response that has the request id.
+//! 4. A restarted node never serves older state than it may have served before.
+//! 5. No request runs or is forwarded before it is authorised ([`crate::access`]), and the leader checks again. No
+//!    handler runs for an execution or schedule that the caller cannot access.
+//! 6. While the leader's disk is nearly full, writes that add work are rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +29,10 @@ use punctual_raft::BarrierError;
 use punctual_validate::problem::{Code, Error};
 use punctual_validate::query::parse_query;
 
-/// How long a read waits for `min_index` to be applied, and a stale one for a node that was restarted.
+/// How long a read waits for `min_index` to be applied, or a stale read waits for a restarted node to catch up.
 const MIN_INDEX_WAIT: Duration = Duration::from_secs(10);
 
-/// When to try again while the disk is nearly full.
+/// The `Retry-After` delay while the disk is nearly full.
 const DISK_PAUSE: Millis = Millis::secs(10);
 
 /// Where a request came from.
@@ -55,7 +53,7 @@ enum Consistency {
     Stale,
 }
 
-/// What a read asks of the state that it is answered from.
+/// How up to date the state must be to serve a read.
 #[derive(Clone, Copy, Debug)]
 struct Freshness {
     consistency: Consistency,
@@ -63,7 +61,7 @@ struct Freshness {
 }
 
 impl Freshness {
-    /// Of a call; the defaults where the route reads nothing.
+    /// Reads the parameters `consistency` and `min_index`. Routes without them get the defaults.
     fn of(route: &Route, call: &Call) -> Result<Self, Error> {
         let consistency = match call.param("consistency")? {
             None | Some("linearizable") => Consistency::Linearizable,
@@ -85,7 +83,7 @@ impl Freshness {
     }
 }
 
-/// Refuses headers that the call would ignore although they promise something.
+/// Rejects precondition and idempotency headers on endpoints that would ignore them.
 fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
     if route.method == "GET" {
         return Ok(());
@@ -118,7 +116,7 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
 }
 
 impl Api {
-    /// Answers a request. The future may be dropped when the caller hangs up.
+    /// Handles a request and returns its response. The future may be dropped if the client disconnects.
     pub async fn answer(self: &Arc<Self>, request: Request, origin: Origin) -> Reply {
         let began = self.runtime.clock().monotonic();
         let id = request.request_id.clone();
@@ -220,7 +218,8 @@ impl Api {
     ) -> Result<Reply, Error> {
         let fresh = Freshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
-        // The future of every request is as large as the largest branch here, and is copied several times.
+        // Large branches are boxed: every request's future is as large as the largest branch, and is copied several
+        // times.
         match route.access {
             Access::Local => self.execute(route, call).await,
             Access::Read if !waits => Box::pin(self.read(route, call, fresh)).await,
@@ -274,7 +273,7 @@ impl Api {
         handling.await
     }
 
-    /// Answers a write from a copy of the state, which is forgotten then.
+    /// Runs a write on a temporary copy of the state.
     async fn rehearse(self: &Arc<Self>, route: &Route, mut call: Call) -> Result<Reply, Error> {
         let copy = self.long_read(|api| Ok(api.replica.rehearsal()?)).await?;
         call.rehearsal = Some(Arc::new(copy));
@@ -319,7 +318,7 @@ impl Api {
             .with("x-applied-age-ms", age.0.to_string()))
     }
 
-    /// Waits until this node has applied what a client calls `index`.
+    /// Waits until this node has applied `index`, a log index as clients see it in `X-Log-Index`.
     pub async fn reach(&self, index: u64) -> Result<(), Error> {
         let raw = index.saturating_sub(self.replica.resident().cluster.index_base);
         match tokio::time::timeout(MIN_INDEX_WAIT, self.consensus.applied(raw)).await {
@@ -333,7 +332,7 @@ impl Api {
         }
     }
 
-    /// Waits until this node has applied all that it may have served before it was restarted.
+    /// Waits until this node has applied every entry that it may have served before its restart.
     async fn recover(&self) -> Result<(), Error> {
         let recovered = async {
             loop {
@@ -356,7 +355,7 @@ impl Api {
         }
     }
 
-    /// Refuses more work while the disk of this node, which leads, is nearly full: what is left is for ending work.
+    /// Rejects new work while this leader's disk is nearly full. The remaining space is reserved for finishing jobs.
     pub fn check_disk(&self) -> Result<(), Error> {
         let reserve = self.config.disk_reserve;
         let Some(free) = (self.free_bytes)().filter(|free| *free < reserve) else {

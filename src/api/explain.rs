@@ -1,12 +1,12 @@
-//! Why something waits, for people.
+//! Explains in words why an execution, queue or schedule is waiting. It covers the pauses and limits in
+//! [`punctual_state::grant_conditions`], as well as due times, overlap and available workers. The JSON calls each
+//! condition a gate.
 //!
-//! Purpose: the gates that decide grants ([`punctual_state::gates`]), put into words, and with them what comes before and after:
-//! due times, overlap, and workers that take the work. Callers: `handlers::explain`, and `reads` for a few words beside each
-//! execution.
 //! Invariants:
-//! 1. No rule of its own. Whether a gate is open is asked where grants are decided; only the words are made here.
-//! 2. An answer names people, workers and kinds only to whom other calls would name them.
-//! 3. Everything but the search for the leases that fill a limit is bounded by constants, because apply waits meanwhile.
+//! 1. This module only produces text. The code that grants leases decides whether a condition is met.
+//! 2. An explanation names people, workers and kinds only if other endpoints would show them to the caller.
+//! 3. The state machine waits while an explanation is built, so all work has constant limits. The exception is the
+//!    search for the leases that fill a limit.
 
 mod execution;
 mod groups;
@@ -30,26 +30,24 @@ use punctual_state::reader::Reader;
 use punctual_state::resident::Resident;
 use punctual_wire as wire;
 
-/// Executions that an answer names as standing in the way.
+/// Maximum number of blocking executions that an explanation names.
 const BLOCKERS_SHOWN: usize = 10;
 
-/// What an explanation looks at, and for whom.
+/// Builds an explanation for one caller from the current state.
 struct Sight<'a> {
-    /// The state.
     reader: Reader<'a>,
     /// The cluster's time.
     now: Timestamp,
     /// Workers that the leader has seen.
     workers: Vec<WorkerSeen>,
-    /// What concerns all work.
+    /// Remarks for the response that belong to no single condition.
     notes: Vec<String>,
-    /// Who asks.
     rights: &'a Rights,
 }
 
 impl<'a> Sight<'a> {
     fn of(api: &'a Api, rights: &'a Rights) -> Self {
-        // The leader is asked first: it looks at the state too, which is held from here on.
+        // Query the leader before taking the state lock, because the leader takes that lock too.
         let (workers, now, clock) = (api.leader.workers(), api.leader.now(), api.leader.clock());
         let doubt = "no other node confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by how much";
         let reader = api.replica.read();
@@ -65,7 +63,7 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// Every gate of `gates`, as `subject` finds it.
+    /// Checks and describes each of the conditions in `gates` for `subject`.
     fn looked_at(&self, gates: &[Gate], subject: Subject<'_>) -> Vec<wire::ExplainedGate> {
         let one = |gate: &Gate| match gate.look(&self.reader, self.now, subject, 0) {
             None => open(gate.as_str()),
@@ -133,7 +131,7 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// Whether the caller may know who paused something, and why: whoever may read what is paused.
+    /// Whether the caller may see who paused an object and why. That requires read access to the object.
     fn is_told_of_pause(&self, gate: Gate, subject: Subject<'_>) -> bool {
         match gate {
             Gate::QueuePause => {
@@ -145,7 +143,7 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// The answer; `otherwise`: the sentence when all gates are passed.
+    /// Builds the response. `otherwise` is the summary if all conditions are met.
     fn answer(
         self,
         (state, since): (&str, Option<Timestamp>),
@@ -167,7 +165,7 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// A gate that lets through.
+/// A condition that is met.
 fn open(gate: &str) -> wire::ExplainedGate {
     wire::ExplainedGate {
         gate: gate.to_owned(),
@@ -176,7 +174,7 @@ fn open(gate: &str) -> wire::ExplainedGate {
     }
 }
 
-/// A gate at which something waits.
+/// A condition that is not met, with the reason.
 fn shut(gate: &str, detail: String) -> wire::ExplainedGate {
     wire::ExplainedGate {
         gate: gate.to_owned(),
@@ -185,7 +183,7 @@ fn shut(gate: &str, detail: String) -> wire::ExplainedGate {
     }
 }
 
-/// A gate that opens at a known time.
+/// A condition that will be met at a known time.
 fn shut_until(gate: &str, detail: String, until: Timestamp) -> wire::ExplainedGate {
     wire::ExplainedGate {
         until: Some(until.into()),
@@ -193,7 +191,7 @@ fn shut_until(gate: &str, detail: String, until: Timestamp) -> wire::ExplainedGa
     }
 }
 
-/// A pause. `is_told`: by whom, and why.
+/// A condition that a pause blocks. If `is_told` is true, it includes who paused and why.
 fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::ExplainedGate {
     let by = is_told.then(|| pause.by.clone());
     let reason = pause.reason.clone().filter(|_| is_told);
@@ -210,7 +208,7 @@ fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::Ex
     }
 }
 
-/// A brake that lets the next one go `at`.
+/// A condition that a circuit breaker blocks until `at`.
 fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::ExplainedGate {
     let how = match (brake.state(), brake.rate()) {
         (BrakeState::Opening, Some(rate)) => format!(
@@ -230,7 +228,7 @@ fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::Explain
     }
 }
 
-/// What a gate is about.
+/// Names the object that a condition applies to, such as "queue mail".
 fn named(resident: &Resident, gate: Gate, subject: Subject<'_>) -> String {
     let queue = || {
         let name = subject.queue.and_then(|no| resident.queue_name(no));
@@ -279,7 +277,7 @@ fn rate_of(resident: &Resident, gate: Gate, subject: Subject<'_>) -> Option<Rate
     }
 }
 
-/// The first gate that is not passed.
+/// The first condition that is not met.
 fn first_shut(gates: &[wire::ExplainedGate]) -> Option<wire::ExplainedGate> {
     gates.iter().find(|gate| !gate.passed).cloned()
 }

@@ -1,7 +1,7 @@
-//! Requests between nodes: the whole request goes to the leader, the whole answer comes back.
+//! Encodes the requests that followers forward to the leader over [`punctual_raft::Forward`], and their responses.
+//! [`ForwardReceiver`] handles them on the leader.
 //!
-//! Purpose: the bytes that travel over [`punctual_raft::Forward`], and the side that answers them. Callers: `dispatch`
-//! sends; `raft` calls [`Forwarded`]. Invariant: a forwarded request is never forwarded again.
+//! Invariant: a forwarded request is never forwarded again.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,15 +24,16 @@ use punctual_base::time::Timestamp;
 use punctual_raft::ForwardHandler;
 use punctual_validate::problem::{Code, Error};
 
-/// First byte of both messages; a change of their layout is a new number.
+/// The format version, which is the first byte of requests and responses. A new layout needs a new number.
 const FORMAT: u8 = 1;
-/// Longest message: a body at its bound, and headers.
+/// Maximum message size: the largest body, plus headers.
 const MESSAGE_MAX: u64 = 9 * 1024 * 1024;
-/// Stands among the headers for who asks. A client cannot send it: of what it sends only [`crate::call::HEADERS`] is kept.
+/// The internal header that carries the caller's credential. Clients cannot set it, because it is not in
+/// [`crate::request::HEADERS`].
 const CREDENTIAL: &str = "credential";
-/// How long the leader may take for a call that does not wait.
+/// Timeout for a forwarded request that does not long-poll.
 pub const DEADLINE: Duration = Duration::from_secs(20);
-/// How long it may take for one that waits for work or a result (60 s at most).
+/// Timeout for a forwarded long poll, which waits up to 60 s for jobs or a result.
 pub const WAITING_DEADLINE: Duration = Duration::from_secs(75);
 
 #[derive(Serialize, Deserialize)]
@@ -56,7 +57,7 @@ struct ReplyMessage<'a> {
 }
 
 fn encode<T: Serialize>(message: &T, body_bytes: usize) -> Result<Bytes, Error> {
-    // With space for the usual path and headers.
+    // Reserve extra space for a typical path and headers.
     let mut out = Vec::with_capacity(body_bytes + 256);
     out.push(FORMAT);
     bincode(MESSAGE_MAX)
@@ -78,7 +79,7 @@ fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     bincode(MESSAGE_MAX).deserialize(rest).ok()
 }
 
-/// The bytes of a request.
+/// Encodes a request for forwarding.
 ///
 /// # Errors
 /// `body_too_large`.
@@ -100,10 +101,10 @@ pub fn encode_request(request: &Request) -> Result<Bytes, Error> {
     encode(&message, request.body.len())
 }
 
-/// Reads an answer of the leader.
+/// Decodes the leader's response.
 ///
 /// # Errors
-/// `internal` for bytes that cannot be read (another version of the program).
+/// `internal` if the bytes cannot be decoded, for example because the leader runs another version.
 pub fn decode_reply(bytes: &Bytes) -> Result<Reply, Error> {
     let message: ReplyMessage<'_> = decode(bytes).ok_or_else(|| {
         Error::new(
@@ -130,7 +131,7 @@ fn encode_reply(reply: &Reply) -> Bytes {
     encode(&message, reply.body.len()).unwrap_or_default()
 }
 
-/// What a node answers while its API is not up yet.
+/// The encoded response to forwarded requests while this node's API is still starting.
 #[must_use]
 pub fn not_yet() -> Bytes {
     let error = Error::new(
@@ -140,11 +141,10 @@ pub fn not_yet() -> Bytes {
     encode_reply(&Reply::problem(&error, ""))
 }
 
-/// Answers what other nodes forward.
+/// Handles the requests that other nodes forward to this node.
 pub struct Forwarded(Arc<Api>);
 
 impl Forwarded {
-    /// Over the API of this node.
     #[must_use]
     pub fn new(api: Arc<Api>) -> Self {
         Self(api)

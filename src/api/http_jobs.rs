@@ -1,7 +1,8 @@
-//! What the API knows about its node's HTTP worker: whether it runs, and which requests it could not send.
+//! Reports whether the node's built-in [`HttpWorker`] is running, and warns about HTTP jobs and notifications that it
+//! could not send.
 //!
-//! Callers: `/readyz`, and the endpoints that save or show HTTP jobs and notifications. The node supplies the [`HttpWorker`].
-//! Invariant: a warning names fields and missing secrets but never quotes the request, which the caller may have no right to read.
+//! Invariant: a warning names fields and missing secrets but never quotes the request, which the caller may have no
+//! right to read.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::{http_call, notify};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 
-/// Checking an item may read secret files, so only this many items with requests are checked in a batch or plan.
+/// Maximum number of items with HTTP requests that are checked in a batch or plan. Each check may read secret files.
 const CHECKED_ITEMS_MAX: usize = 100;
 /// A larger manifest is rejected anyway, and is not worth parsing.
 const SPEC_BYTES_MAX: usize = 1 << 20;
@@ -56,13 +57,14 @@ fn long_form(kind: Option<&str>, payload: &wire::Json) -> Option<HttpCall> {
 
 /// The built-in HTTP worker of a node.
 pub trait HttpWorker: Send + Sync {
-    /// Whether it claims jobs now.
+    /// Whether the worker is currently claiming jobs.
     fn is_running(&self) -> bool;
 
-    /// Why it could not send this request of a tenant as written. Each `detail` starts with a field name of the request.
+    /// Returns the reasons why the worker could not send a tenant's request. Each `detail` starts with a field name of
+    /// the request.
     fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning>;
 
-    /// Why it could not deliver to this channel of a tenant.
+    /// Returns the reasons why the worker could not deliver to a tenant's channel.
     fn check_channel(&self, _tenant: &str, _channel: &wire::Channel) -> Vec<Warning> {
         Vec::new()
     }
@@ -88,7 +90,7 @@ pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate)
     warnings
 }
 
-/// The same for a submission or schedule as it was sent.
+/// Warnings about the HTTP job and the notifications in a request body.
 pub fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warning> {
     let notification = requests
         .notify
@@ -106,7 +108,8 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warni
     warnings.flatten().chain(missing).collect()
 }
 
-/// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
+/// Like [`warnings_about`], for the items of a batch or plan. Each item has a tenant, and a name that prefixes its
+/// warnings.
 pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
     items: impl Iterator<Item = (&'a str, N, Requests)>,
@@ -122,7 +125,7 @@ pub fn warnings_about_items<'a, N: Display>(
     all
 }
 
-/// The same for the schedules that a plan puts on this cluster.
+/// Warnings about the HTTP jobs and notifications of the schedules that a plan creates or updates on this cluster.
 pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
     let is_own =
         |m: &&wire::Manifest| m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none();
@@ -162,7 +165,8 @@ pub fn notification_warnings(api: &Api, tenant: &str, notify: Option<&Notify>) -
     warnings
 }
 
-/// Takes the lock on the state only if there are names, and must not be called with that lock held.
+/// Warns about each named channel that does not exist. Takes the state lock if there are names, so the caller must not
+/// hold it.
 fn missing_channels<'a>(
     api: &Api,
     tenant: &str,
@@ -178,7 +182,7 @@ fn missing_channels<'a>(
         .collect()
 }
 
-/// Why this node could not deliver to a channel.
+/// Returns the reasons why this node could not deliver to a channel.
 pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
     match api.http_worker.get() {
         Some(Some(worker)) => worker.check_channel(tenant, channel),
@@ -216,7 +220,7 @@ fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Ve
     }
 }
 
-/// Only the leader knows the workers.
+/// Whether no HTTP worker is connected. Always `false` on a follower, because only the leader tracks workers.
 fn lacks_http_workers(api: &Api) -> bool {
     let shows_label = |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
     api.leader.in_office() && !api.leader.workers().iter().any(shows_label)
@@ -231,7 +235,7 @@ fn missing_channel(name: &str) -> Warning {
     }
 }
 
-/// The kind without a payload is usually what is left after `"http": null`.
+/// Warns about a job of kind `http-call` without a payload, which usually results from a patch with `"http": null`.
 fn lacks_request(template: &JobTemplate) -> Option<Warning> {
     let is_bare = template.kind.as_str() == http_job::KIND && template.payload.is_empty();
     is_bare.then(|| Warning {

@@ -1,12 +1,12 @@
-//! Idempotency keys: the same request twice has one effect and one answer.
+//! Handles idempotency keys, so that a repeated request takes effect once and gets the same response. It hashes each
+//! key with its scope, rejects a retry while the first request is in progress, and looks up stored outcomes.
 //!
-//! Purpose: scope and hash a key, refuse a repeat while the first is under way, and find the stored answer before
-//! anything is planned. Callers: `api::actions`.
 //! Invariants:
-//! 1. Effect and answer are stored in one log entry (apply does that); what is here only saves work.
-//! 2. Scope: tenant (in the path), method, path and the parameter `batch`. Content: the canonical JSON of the body.
-//! 3. An item of a batch has a key of its own: the one in `idempotency_keys`, or one made from the batch's key and its
-//!    position.
+//! 1. The state machine stores a change and its outcome in one log entry. The checks here only save work.
+//! 2. A key is scoped to the method, the path (including the tenant) and the parameter `batch`. Requests are compared
+//!    by the canonical JSON of their bodies.
+//! 3. Each item of a batch request has its own key, either from `idempotency_keys` or derived from the request's key
+//!    and the item's position.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -31,11 +31,11 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 
-/// Keys of requests that this node is carrying out.
+/// The idempotency keys of the requests that this node is handling.
 #[derive(Clone, Debug, Default)]
 pub struct UnderWay(Arc<Mutex<BTreeSet<[u8; 16]>>>);
 
-/// A request's key while it is carried out.
+/// Marks a request's idempotency key as in progress until dropped.
 #[derive(Debug)]
 pub struct Keyed {
     key: Option<Idempotency>,
@@ -43,13 +43,13 @@ pub struct Keyed {
 }
 
 impl Keyed {
-    /// For the one command of the request.
+    /// The key for a request that has a single command.
     #[must_use]
     pub const fn command(&self) -> Option<Idempotency> {
         self.key
     }
 
-    /// For item `index` of a batch.
+    /// The derived key for item `index` of a batch request.
     #[must_use]
     pub fn item(&self, index: usize) -> Option<Idempotency> {
         let key = self.key?;
@@ -70,7 +70,7 @@ impl Drop for Keyed {
 }
 
 impl Api {
-    /// Reads the `Idempotency-Key` of a call, if it has one, and marks it as under way until the result is dropped.
+    /// Reads a request's `Idempotency-Key`, if any, and marks it as in progress until the result is dropped.
     ///
     /// # Errors
     /// `invalid_parameter` for an invalid key; `idempotency_in_progress`.
@@ -102,29 +102,29 @@ impl Api {
         })
     }
 
-    /// Refuses a batch whose key was used with another batch, before anything of it is carried out.
+    /// Rejects a batch request whose key was used with a different batch, before any item is submitted.
     ///
     /// # Errors
-    /// `idempotency_conflict`, and any fault of reading.
+    /// `idempotency_conflict`, and any storage fault.
     pub fn check_batch(&self, purpose: &Purpose, tenant: &str, count: usize) -> Result<(), Error> {
         if purpose.key.is_none() {
             return Ok(());
         }
-        // One more than it has: a shorter batch under the same key is another batch too.
+        // Check one index past the end, to also detect an earlier, longer batch with the same key.
         for index in 0..=count {
             self.recall(purpose.item(index).key, tenant)?;
         }
         Ok(())
     }
 
-    /// The stored answer under a key, if there is one. `tenant`: the one that the command names.
+    /// The outcome stored under an idempotency key, if any. `tenant` is the tenant that the command names.
     ///
     /// # Errors
-    /// `idempotency_conflict`, and any fault of reading.
+    /// `idempotency_conflict`, and any storage fault.
     pub fn recall(&self, key: Option<Idempotency>, tenant: &str) -> Result<Option<Answer>, Error> {
         let Some(key) = key else { return Ok(None) };
         let reader = self.replica.read();
-        // What apply does with a tenant that does not exist.
+        // Like the state machine, use number 0 for a tenant that does not exist.
         let tenant = reader
             .tenant_numbers
             .get(tenant)
@@ -143,8 +143,9 @@ impl Api {
     }
 }
 
-/// The refusal of a key that was used with another body: what that one was answered with, and until when the key holds.
-/// Tenant, method and path are those of this request; the audit log knows the name of a schedule made by a `POST`.
+/// The error for a key that was used with a different body. It gives the first request's result and the key's expiry
+/// time. Tenant, method and path are the same in both requests. The name of a schedule created by `POST` is in the
+/// audit log.
 fn conflict(record: &IdempotencyRecord, until: Timestamp) -> Error {
     let index = record.index;
     let (answer, execution) = match &record.outcome {
@@ -188,7 +189,7 @@ pub fn keys_of_items(
     call: &Call,
     keys: &[Option<String>],
 ) -> Result<Vec<Option<Idempotency>>, Error> {
-    /// The items as they were sent, because a single submission is compared by its text too.
+    /// The raw JSON of the items, so that each gets the same fingerprint as a single submission.
     #[derive(Deserialize)]
     struct Texts<'a> {
         #[serde(borrow)]
@@ -227,7 +228,8 @@ pub fn keys_of_items(
     Ok(scoped)
 }
 
-/// The path that keys are scoped to. Each batch has its own keys, or a key that was used for another batch would add nothing.
+/// The path that keys are scoped to. It includes the batch id, so that a key used for one batch can still add a job to
+/// another.
 fn scope<'a>(call: &Call, path: &'a str) -> Result<Cow<'a, str>, Error> {
     Ok(match call.param("batch")? {
         Some(batch) => format!("{path}?batch={batch}").into(),
@@ -259,7 +261,7 @@ fn first_sixteen(parts: &[&[u8]]) -> [u8; 16] {
     out
 }
 
-/// First eight bytes of SHA-256: what a repeat is compared by.
+/// The first eight bytes of the SHA-256 hash, used to check that a retry has the same content.
 #[must_use]
 pub fn fingerprint(bytes: &[u8]) -> u64 {
     let hash = Sha256::digest(bytes);

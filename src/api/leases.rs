@@ -1,4 +1,4 @@
-//! The worker's calls, in both directions.
+//! Validates workers' claims, renewals and reports, and converts them from JSON to the leader's types.
 
 mod answers;
 
@@ -15,13 +15,14 @@ use punctual_wire::{self as wire, Json, v1};
 
 pub use answers::{accepts_logs, claimed_out, queue_name_of, results_out, tenant_name};
 
-/// Stands alone in the list of a claim's queues for all of them.
+/// Means all queues when it is the only entry in a claim's `queues`.
 pub const EVERY_QUEUE: &str = "*";
 
-/// A draw for backoff jitter, one an item.
+/// A source of random numbers for backoff jitter, called once per item.
 pub type Draw<'a> = &'a mut dyn FnMut() -> u32;
 
-/// Towards the leader. `None` when something was noted. `queue` is that of the path.
+/// Validates and converts a claim. Returns `None` if there are errors in `issues`. `queue` is the queue in the path, if
+/// any.
 pub fn claim(
     issues: &mut Issues,
     wire: v1::Claim,
@@ -87,7 +88,7 @@ pub fn claim(
     })
 }
 
-/// The worker of a call, which must be there.
+/// Validates the required field `worker_id`.
 pub fn required_worker(issues: &mut Issues, text: &str) -> Option<WorkerId> {
     let root = At::Root;
     let place = root.key("worker_id");
@@ -98,7 +99,7 @@ pub fn required_worker(issues: &mut Issues, text: &str) -> Option<WorkerId> {
     worker(issues, &place, text)
 }
 
-/// None: every queue.
+/// The queues that a claim names in its path or body. An empty result means all queues.
 fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>) -> Vec<QueueId> {
     let root = At::Root;
     let place = root.key("queues");
@@ -128,7 +129,7 @@ fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>)
     }
 }
 
-/// One item of any of the five calls, with the fields that its call has.
+/// The fields that identify a lease in a worker's request, before validation.
 #[derive(Debug, Default)]
 struct Item {
     execution_id: String,
@@ -165,7 +166,7 @@ fn reference(issues: &mut Issues, at: &At<'_>, item: &Item) -> Option<LeaseRef> 
     })
 }
 
-/// The lease that an item outside a report names.
+/// Validates the fields that identify a lease, for items that are not reports, such as log output.
 pub fn named(
     issues: &mut Issues,
     at: &At<'_>,
@@ -184,7 +185,7 @@ pub fn named(
     )
 }
 
-/// Converts every item of a list that is not empty and not too long.
+/// Converts every item of a list, and checks that the list is neither empty nor too long.
 fn each<T>(
     issues: &mut Issues,
     at: &At<'_>,
@@ -203,7 +204,7 @@ fn each<T>(
     out
 }
 
-/// Items of a renewal.
+/// Converts the items of a `renew` request.
 pub fn renewals(issues: &mut Issues, wire: Vec<wire::RenewItem>) -> Vec<ReportItem> {
     let root = At::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
@@ -234,7 +235,7 @@ fn item(execution_id: String, attempt: u32, fencing_token: u64) -> Item {
     }
 }
 
-/// Items of a completion.
+/// Converts the items of a `complete` request.
 pub fn completions(issues: &mut Issues, wire: Vec<wire::CompleteItem>) -> Vec<ReportItem> {
     let root = At::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
@@ -253,7 +254,7 @@ fn complete(issues: &mut Issues, at: &At<'_>, result: &Json) -> ReportAction {
     }
 }
 
-/// Items of a failure.
+/// Converts the items of a `fail` request.
 pub fn failures(issues: &mut Issues, wire: Vec<wire::FailItem>, draw: Draw<'_>) -> Vec<ReportItem> {
     let root = At::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
@@ -296,13 +297,13 @@ fn fail(
     }
 }
 
-/// The stored text of a worker's error, cut to its bound: details go first, then the end of the message. Details that common
-/// readers refuse go too.
+/// Encodes a worker's error for storage, and returns whether it was truncated. To fit the size limit, it drops the
+/// details first, then the end of the message. Details that common JSON parsers reject are dropped too.
 fn stored_error(mut error: wire::WorkerError) -> (Vec<u8>, bool) {
     let max = limits::ERROR_BYTES.longest();
     let text = |error: &wire::WorkerError| serde_json::to_vec(error).unwrap_or_default();
     let whole = text(&error);
-    // A failure is not refused for what it tells beside.
+    // An oversized or unreadable error is truncated, so that the failure report is still accepted.
     if whole.len() <= max && is_readable(&error.details) {
         return (whole, false);
     }
@@ -326,7 +327,7 @@ fn stored_error(mut error: wire::WorkerError) -> (Vec<u8>, bool) {
     (cut, true)
 }
 
-/// Items of a release.
+/// Converts the items of a `release` request.
 pub fn releases(
     issues: &mut Issues,
     wire: Vec<wire::ReleaseItem>,
@@ -360,7 +361,7 @@ fn release(
     }
 }
 
-/// Items of a report, inside a claim (`reports`) or alone (`leases`). There is at least one.
+/// Converts the `reports` of a claim, or the `leases` of a `report` request. At least one item is required.
 pub fn report_items(
     issues: &mut Issues,
     at: &At<'_>,
@@ -391,7 +392,7 @@ pub fn report_items(
     })
 }
 
-/// A field of another action is a mistake that would otherwise be ignored.
+/// Rejects fields that belong to a different action, which would otherwise be silently ignored.
 fn only_own_fields(issues: &mut Issues, at: &At<'_>, wire: &wire::ReportItem) {
     use wire::ReportAction::{Complete, Fail, Release};
     let Some(action) = wire.action else { return };

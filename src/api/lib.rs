@@ -1,8 +1,8 @@
-//! The core of the API: the path of every request, from routing to the log.
+//! Implements the core of the API, which takes every request from routing to the Raft log.
 //!
-//! The crate `http` reads a request and passes it to [`Api::answer`]. [`dispatch`] decides which node handles it, [`access`]
-//! checks the caller, and a handler from the table of [`routes`] runs. The handlers are in the crates `handlers` and
-//! `control`. They write through [`actions`] and read through [`reads`].
+//! The crate `http` reads a request and passes it to [`Api::respond`]. [`dispatch`] decides which node handles it,
+//! [`access`] checks the caller, and a handler from the table of [`routes`] runs. The handlers are in the crates
+//! `handlers` and `control`. They write through [`actions`] and read through [`reads`].
 
 #![cfg_attr(
     test,
@@ -58,37 +58,35 @@ use punctual_oidc::{People, Sso};
 use punctual_raft::{Consensus, Forward};
 use punctual_state::replica::Replica;
 
-/// What the API is told at its start.
 #[derive(Clone, Debug)]
 pub struct ApiConfig {
-    /// This node.
+    /// This node's id.
     pub node: u64,
-    /// Version of the program, for answers.
+    /// The program version that responses report.
     pub version: &'static str,
-    /// Names under which the node is reached, beside `localhost` and IP addresses. Others are refused, so that a web page
-    /// cannot reach it under a name of its own.
+    /// The host names that requests may use, besides `localhost` and IP addresses. Other names are rejected to prevent
+    /// DNS rebinding.
     pub hosts: Vec<String>,
-    /// Who has to say who they are.
     pub login: Login,
     /// Name of the cluster, for backups.
     pub cluster: String,
-    /// Free bytes on the leader's disk below which no new work is taken.
+    /// The leader rejects new work when its disk has fewer free bytes than this.
     pub disk_reserve: u64,
-    /// Most requests in hand that do not wait; more are answered 429.
+    /// Maximum number of concurrent requests, excluding long polls. Further requests get 429.
     pub in_flight_max: usize,
-    /// Most requests that wait for work or results; more are answered 429.
+    /// Maximum number of concurrent long polls for jobs or results. Further requests get 429.
     pub waiting_max: usize,
 }
 
-/// What the API stands on.
+/// The components from which an [`Api`] is built.
 pub struct Parts {
-    /// Writes, and what only the leader knows.
+    /// Submits writes, and holds the state that only the leader has.
     pub leader: Arc<Leader>,
-    /// Who leads; read barriers; members.
+    /// Provides the leader's identity, read barriers and cluster membership.
     pub consensus: Arc<dyn Consensus>,
     /// The replicated state of this node.
     pub replica: Arc<Replica>,
-    /// To the other nodes.
+    /// Forwards requests to other nodes.
     pub forward: Arc<dyn Forward>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
@@ -96,9 +94,7 @@ pub struct Parts {
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     /// When the first of the node's certificates expires; `None` without TLS.
     pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
-    /// The endpoints.
     pub routes: Vec<Route>,
-    /// Settings.
     pub config: ApiConfig,
 }
 
@@ -120,15 +116,15 @@ pub struct Api {
     pub locks: Locks,
     pub logs: logs::Logs,
     pub access: access::Notes,
-    /// Places for backups on their way.
+    /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Semaphore>,
     pub shares: shares::Shares,
-    /// Threads for expensive requests.
+    /// Limits the number of threads that run expensive requests.
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
     pub sso: OnceLock<Sso>,
-    /// Has one more reference for each request that is changing members.
+    /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
     pub expects_backups: AtomicBool,
     stopping: AtomicBool,
@@ -136,7 +132,6 @@ pub struct Api {
 }
 
 impl Api {
-    /// Over its parts.
     #[must_use]
     pub fn new(parts: Parts) -> Arc<Self> {
         let routes = Routes::new(parts.routes);
@@ -172,18 +167,17 @@ impl Api {
         })
     }
 
-    /// The calls that it knows.
     #[must_use]
     pub fn routes(&self) -> &Routes {
         &self.routes
     }
 
-    /// Answers the paths that `pages` have with them, from now on. The first ones stay.
+    /// Registers the console's web pages. Later calls have no effect.
     pub fn show(&self, pages: Arc<dyn Pages>) {
         let _set_once = self.pages.set(pages);
     }
 
-    /// Says that this node has a backup schedule. Without one, old results are not shown and raise no alerts.
+    /// Records that this node has a backup schedule. Without one, old backup results are not shown and raise no alerts.
     pub fn expect_backups(&self) {
         self.expects_backups.store(true, Ordering::Relaxed);
     }
@@ -199,13 +193,13 @@ impl Api {
         self.sso.get()?.people.as_ref()
     }
 
-    /// What answers at `path`, if it is a page.
+    /// The registered web pages, if they handle `path`.
     pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
         self.pages.get().filter(|pages| pages.has(path))
     }
 
-    /// Whether whoever sends `credential` has the right that a call of the table takes, by its id there: pages show nobody what
-    /// they may not do.
+    /// Whether `credential` has the right that the route with the id `call` requires. The console uses this to hide
+    /// forbidden actions.
     #[must_use]
     pub fn may(&self, credential: Credential, call: &str) -> bool {
         let rights = self.rights_by(credential);
@@ -215,7 +209,8 @@ impl Api {
             .is_some_and(|(rights, route)| rights.may(route.right()))
     }
 
-    /// A text that is the same for all callers who see and may do the same; `None`: the caller is not let in.
+    /// A cache key that is equal for all callers with the same permissions. Returns `None` if the credential is not
+    /// accepted.
     #[must_use]
     pub fn sight(&self, credential: Credential) -> Option<String> {
         let token = self.rights_by(credential)?.token;
@@ -234,17 +229,17 @@ impl Api {
         }
     }
 
-    /// From now on `/readyz` says that the node stops, and requests that wait for work or a result are told to go
-    /// elsewhere. Others in hand are finished.
+    /// Starts a graceful shutdown. `/readyz` reports it, and long polls are told to use another node. Other requests in
+    /// progress run to completion.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Release);
         self.stop_told.notify_waiters();
     }
 
-    /// Resolves when the stop has begun.
+    /// Resolves when shutdown has begun.
     pub async fn stop_begun(&self) {
         let mut told = std::pin::pin!(self.stop_told.notified());
-        // Listening before looking, so that a stop between the two is not missed.
+        // Subscribe before checking the flag, so that a shutdown between the two steps is not missed.
         told.as_mut().enable();
         if !self.is_stopping() {
             told.await;
@@ -255,9 +250,9 @@ impl Api {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// A draw for backoff jitter.
+    /// A random number for backoff jitter.
     pub fn draw(&self) -> u32 {
-        // The low half: the result is uniform over u32 whatever the upper bits are.
+        // The low 32 bits of a uniform `u64` are uniform too.
         u32::try_from(self.runtime.random_u64() & u64::from(u32::MAX)).unwrap_or(0)
     }
 }

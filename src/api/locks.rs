@@ -1,9 +1,8 @@
-//! One writer at a time for each named object, on the leader.
+//! Provides a lock for each named object on the leader, so that concurrent edits of one schedule, queue or tenant take
+//! turns instead of conflicting.
 //!
-//! Purpose: edits of one schedule, queue or tenant queue up here instead of superseding each other.
-//! Callers: `api::actions`.
-//! Invariant: correctness never rests on a lock (another node may lead at the same time for a moment): apply compares
-//! and swaps. A lock that nobody holds or waits for takes no memory.
+//! Invariants: correctness never depends on these locks, because two nodes may briefly both act as leader; the state
+//! machine compares and swaps. A lock without a holder or waiter uses no memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ pub struct Locks {
     slots: Arc<Mutex<BTreeMap<String, Slot>>>,
 }
 
-/// Holds one object until dropped.
+/// Holds the lock on one object until dropped.
 #[derive(Debug)]
 pub struct Held {
     slots: Arc<Mutex<BTreeMap<String, Slot>>>,
@@ -27,13 +26,13 @@ pub struct Held {
 }
 
 impl Locks {
-    /// Waits for the object's turn. First come, first served. Dropping the future leaves the queue.
+    /// Locks the object `name`. Waiters are served in order of arrival. Dropping the future cancels the wait.
     pub async fn hold(&self, name: String) -> Held {
         let slot = {
             let mut slots = self.slots.lock();
             Arc::clone(slots.entry(name.clone()).or_default())
         };
-        // Made before the wait, so that a dropped waiter tidies up as well.
+        // Create the guard before waiting, so that a cancelled waiter also cleans up the map entry.
         let mut held = Held {
             slots: Arc::clone(&self.slots),
             name,
@@ -48,7 +47,7 @@ impl Drop for Held {
     fn drop(&mut self) {
         drop(self.guard.take());
         let mut slots = self.slots.lock();
-        // Nobody can take a new clone while the map is locked, so one reference means nobody is left.
+        // No clone can be made while the map is locked, so a single reference means that the lock is unused.
         if slots
             .get(&self.name)
             .is_some_and(|slot| Arc::strong_count(slot) == 1)

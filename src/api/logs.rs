@@ -1,7 +1,6 @@
-//! The logs of jobs: how output gets from a request into the state, and from there into pages.
+//! Stores the output of jobs, and reads it back in pages.
 //!
-//! Callers: `handlers::logs` and `handlers::leases`. Logs have the lowest priority: [`rates`] sheds them and [`write`]
-//! compresses them before anything is proposed.
+//! Logs have the lowest priority. [`rates`] limits them and [`write`] compresses them before anything is replicated.
 
 pub mod rates;
 pub mod read;
@@ -15,11 +14,11 @@ use tokio::sync::Semaphore;
 use crate::shares::Pool;
 use punctual_wire::limits;
 
-/// What a node keeps in memory for logs.
+/// A node's limits on writing and reading job logs.
 #[derive(Debug)]
 pub struct Logs {
     rates: Mutex<rates::Rates>,
-    /// Limits the bytes that wait in front of other writes.
+    /// Limits the bytes of job output that can be queued ahead of other writes.
     in_flight: Semaphore,
     pub readers: Arc<Pool>,
 }

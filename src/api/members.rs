@@ -1,7 +1,8 @@
-//! Audit records for membership changes.
+//! Writes audit records for membership changes.
 //!
-//! Raft changes members outside the state machine, so the leader reports the current list and apply audits the difference.
-//! Handlers report at once, under the caller's name. `audit_members` reports automatic changes, and any that a handler missed.
+//! Raft changes members outside the state machine, so the leader submits the current list and the state machine audits
+//! the difference. Handlers do this at once, under the caller's name. `audit_members` covers automatic changes, and any
+//! that a handler missed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use punctual_model::command::{Command, Envelope};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request that changes members. While one exists, the background task leaves the records to it.
+/// Guard for a request that changes the membership. While it exists, the background task writes no audit records.
 pub struct Change<'a> {
     api: &'a Api,
     call: &'a Call,

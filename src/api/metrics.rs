@@ -1,9 +1,8 @@
-//! Metrics of every node, and `/metrics` itself.
+//! Defines the metrics that every node exports, counts responses, and formats metrics as Prometheus text. Counting
+//! needs no lock and no lookup by name.
 //!
-//! Purpose: the node's table, counting answers without a lock or a look-up by name, and writing all figures. Callers:
-//! `dispatch` and `server` count, `/metrics` writes. Submodule `node` reads off what others count. Invariant: the number
-//! of series is bounded: routes, problem codes, members, and the first queues; no id of a schedule or execution is ever
-//! a label.
+//! Invariant: the number of series is limited. Labels are routes, error codes, members, and a limited number of queues
+//! and schedules. An execution id is never a label.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,16 +21,16 @@ use punctual_wire::v1::ControlSummary;
 
 /// Upper bounds of the latency buckets, in seconds.
 const BOUNDS: [f64; 10] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5, 20.0];
-/// Classes of status, from 200 on.
+/// HTTP status classes, starting at 2xx.
 const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
-/// The route of requests that lead to none.
+/// The route label for requests that match no route.
 const NO_ROUTE: &str = "none";
 
 /// The latest summary of the control plane, and until when it is valid on the monotonic clock.
 type Counted = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
 
 punctual_leader::metrics! {
-    /// Metrics that every node has of itself.
+    /// Metrics that every node exports.
     NodeMetric {
         LastSuccess: Gauge "schedule_last_success_timestamp_seconds" Seconds ["tenant" "schedule"]
             "Unix time of the schedule's last success, or 0 if it has none. Covers the first 500 schedules by tenant and name; for others, use the notification `not_succeeded_within`.";
@@ -115,7 +114,7 @@ punctual_leader::metrics! {
     }
 }
 
-/// Answers of one route.
+/// Response counts and latencies of one route.
 #[derive(Debug)]
 struct Answers {
     route: &'static str,
@@ -123,18 +122,17 @@ struct Answers {
     took: Histogram,
 }
 
-/// What the API counts.
+/// The API's request and error counters.
 #[derive(Debug)]
 pub struct Metrics {
-    /// By number of the route; the last one is for requests without.
+    /// Indexed by route number. The last entry is for requests that match no route.
     answers: Vec<Answers>,
-    /// By place in [`Code::ALL`].
+    /// Indexed by position in [`Code::ALL`].
     refusals: [AtomicU64; Code::ALL.len()],
     pub counted: Counted,
 }
 
 impl Metrics {
-    /// Nothing was asked yet.
     #[must_use]
     pub fn new(routes: &Routes) -> Self {
         let names = routes.iter().map(|route| route.id).chain([NO_ROUTE]);
@@ -150,7 +148,7 @@ impl Metrics {
         }
     }
 
-    /// Counts the answer to a client; `route`: its number, if the request led to one.
+    /// Counts a response to a client. `route` is the number of the matched route, if any.
     pub fn answered(&self, route: Option<usize>, status: u16, took: Millis) {
         let answers = match route {
             Some(number) => self.answers.get(number),
@@ -166,7 +164,7 @@ impl Metrics {
         answers.took.observe(took.to_duration().as_secs_f64());
     }
 
-    /// Counts a refusal of this node.
+    /// Counts a request that this node rejected.
     pub fn refused(&self, code: Code) {
         if let Some(count) = self.refusals.get(code as usize) {
             count.fetch_add(1, Ordering::Relaxed);
@@ -197,14 +195,14 @@ impl Metrics {
     }
 }
 
-/// All figures of one scrape, sorted by name: those of a metric stand together.
+/// All samples of one scrape, sorted by name so that each metric's samples are adjacent.
 #[derive(Debug)]
 struct Page(Vec<Figure>);
 
-/// Writes figures as Prometheus text.
+/// Formats metric samples as Prometheus text.
 ///
 /// # Errors
-/// None that is known: writing into a string does not fail.
+/// None in practice, because writing to a string does not fail.
 pub fn text_of(mut figures: Vec<Figure>) -> Result<String, std::fmt::Error> {
     figures.sort_by_key(|figure| figure.metric.name);
     let mut registry = Registry::with_prefix("punctual");
@@ -220,7 +218,7 @@ impl Collector for Page {
             let Some(metric) = family.first().map(|figure| figure.metric) else {
                 continue;
             };
-            // The library adds the end of a counter's name.
+            // The library appends `_total` to a counter's name.
             let (name, kind) = match metric.kind {
                 Kind::Counter => (metric.name.trim_end_matches("_total"), MetricType::Counter),
                 Kind::Gauge => (metric.name, MetricType::Gauge),

@@ -1,7 +1,8 @@
 //! Runs expensive request handling off the serving threads, with a limit for each caller.
 //!
 //! The serving threads also run the leader, so a request that computes there delays every tenant's schedules.
-//! Callers: `dispatch` wraps whole handlers; handlers use [`Api::long_read`] for single steps.
+//! [`Api::offload`] moves a whole handler, and [`Api::long_read`] moves a single step.
+//!
 //! Invariants:
 //! 1. A thread counts against its caller only while it computes, never while its request waits for the log or a lock.
 //! 2. A request is rejected for lack of a thread only before it has changed anything.
@@ -21,23 +22,24 @@ use punctual_base::time::corrections::Corrections;
 use punctual_validate::deadline::Computing;
 use punctual_validate::problem::{Code, Error};
 
-/// Threads for all callers together. The leader reads the store on the same thread pool, so this stays well below its size.
+/// Maximum number of threads for all callers together. It is well below the pool's size, because the leader reads the
+/// store on the same pool.
 pub(crate) const THREADS: usize = 64;
-/// Longer bodies take a while to parse.
+/// Requests with bodies longer than this count as expensive, because parsing takes a while.
 const LONG_BODY: usize = 64 * 1024;
-/// The same for a token that is limited to some tenants, whose requests compete with those of other tenants.
+/// Like [`LONG_BODY`], for a token that is limited to some tenants, whose requests compete with those of other tenants.
 const LONG_TENANT_BODY: usize = 8 * 1024;
 
 tokio::task_local! {
-    /// Who pays for the [`Api::long_read`]s of this task.
+    /// The caller whose thread limit applies to this task's [`Api::long_read`] calls.
     static CALLER: Caller;
 }
 
-/// Whose threads a request uses.
+/// Identifies the caller whose thread limit a request counts against.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub name: String,
-    /// It changes nothing, so it may be rejected at any step.
+    /// Whether the request changes nothing, so that it may be rejected at any step.
     only_reads: bool,
 }
 
@@ -48,7 +50,7 @@ impl Caller {
             Some(share) => share.to_string(),
             None => [&crate::access::person(call), " ", call.part("tenant")].concat(),
         };
-        // Workers do not wait behind the lists and previews of their own tenant.
+        // Workers get a separate limit, so that they do not wait behind their tenant's lists and previews.
         if route.right() == Right::Work {
             name.push('!');
         }
@@ -63,7 +65,7 @@ impl Caller {
         CALLER.scope(self, work)
     }
 
-    /// For a task that outlives its request and cannot be rejected any more.
+    /// The current caller, for a task that outlives its request and can no longer be rejected.
     pub fn current() -> Self {
         Self {
             name: CALLER

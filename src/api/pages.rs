@@ -1,9 +1,10 @@
-//! The place for pages for people, in front of the table of calls.
+//! Defines the interface through which the console serves web pages. The HTTP server tries [`WebPages`] before the
+//! route table.
 //!
-//! Callers: `server` asks [`Pages`] first; the crate of the pages implements it. Invariant: pages reach the cluster through
-//! [`Api::answer`] alone, so that rights, checks and the audit log are those of every other caller.
+//! Invariant: pages access the cluster only through [`Api::respond`], so they get the same permission checks,
+//! validation and auditing as any client.
 //!
-//! [`Api::answer`]: crate::Api::answer
+//! [`Api::respond`]: crate::Api::respond
 
 use std::sync::Arc;
 
@@ -13,24 +14,23 @@ use crate::Api;
 use crate::call::Request;
 use crate::reply::Reply;
 
-/// A request for a page, read whole.
+/// A request for a web page, with its complete body.
 #[derive(Clone, Debug)]
 pub struct Visit {
-    /// What was asked for. Its credential is that of an `Authorization` header.
+    /// The HTTP request. Its credential comes from the `Authorization` header.
     pub request: Request,
     /// The `Cookie` header.
     pub cookies: String,
-    /// The page that the request comes from is of this node: browsers say so with every form.
+    /// Whether the request has an `Origin` header that names this node. Browsers send that header with every form.
     pub has_origin: bool,
-    /// A script asks for the newest state of a page that is shown already.
+    /// Whether a script is refreshing a page that is already displayed.
     pub is_refresh: bool,
 }
 
-/// What answers people.
+/// Serves web pages. The console implements this trait.
 pub trait Pages: Send + Sync {
-    /// Whether a path is one of theirs.
+    /// Whether these pages handle `path`.
     fn has(&self, path: &str) -> bool;
 
-    /// Answers a visit.
     fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply>;
 }

@@ -1,7 +1,6 @@
-//! From rows to answers.
+//! Reads schedules, executions, queues and tenants from the state, and converts them for API responses.
 //!
-//! Purpose: what handlers and actions share in showing a schedule, execution, queue or tenant. Callers: those two.
-//! Invariant: nothing here waits; a reader is never held over an await.
+//! Invariant: nothing here waits, so the state lock is never held across an `await`.
 
 use std::sync::Arc;
 
@@ -27,13 +26,13 @@ use punctual_validate::convert::{execution, queue, rule, schedule};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// Open executions of a schedule whose states one answer looks up.
+/// Maximum number of a schedule's open executions whose states are read for one response.
 const OPEN_LOOKED_UP: usize = 100;
 
-/// Occurrences shown by a dry run.
+/// Number of upcoming occurrences that a dry run shows.
 const UPCOMING: usize = 5;
 
-/// The number of a tenant.
+/// Looks up a tenant's internal number.
 ///
 /// # Errors
 /// `tenant_not_found`.
@@ -45,7 +44,7 @@ pub fn tenant_no(resident: &Resident, tenant: &TenantId) -> Result<TenantNo, Err
         .ok_or_else(|| Refusal::TenantNotFound.into())
 }
 
-/// The number of a queue.
+/// Looks up a queue's internal number.
 ///
 /// # Errors
 /// `queue_not_found`.
@@ -57,10 +56,10 @@ pub fn queue_no(resident: &Resident, queue: &QueueId) -> Result<QueueNo, Error> 
         .ok_or_else(|| Refusal::QueueNotFound.into())
 }
 
-/// A schedule with its status.
+/// Reads a schedule and its status.
 ///
 /// # Errors
-/// `tenant_not_found`, `schedule_not_found`, and any fault.
+/// `tenant_not_found`, `schedule_not_found`, and any storage fault.
 pub fn schedule_rows(
     reader: &Reader<'_>,
     tenant: &TenantId,
@@ -72,10 +71,10 @@ pub fn schedule_rows(
         .ok_or_else(|| Refusal::ScheduleNotFound.into())
 }
 
-/// An execution.
+/// Reads an open or finished execution.
 ///
 /// # Errors
-/// `tenant_not_found`, `execution_not_found`, and any fault.
+/// `tenant_not_found`, `execution_not_found`, and any storage fault.
 pub fn execution_rows(
     reader: &Reader<'_>,
     tenant: &TenantId,
@@ -87,10 +86,10 @@ pub fn execution_rows(
         .ok_or_else(|| Refusal::ExecutionNotFound.into())
 }
 
-/// States of the open executions of a schedule, for the first hundred.
+/// Counts a schedule's first hundred open executions by state.
 ///
 /// # Errors
-/// Any fault.
+/// Any storage fault.
 pub fn open_counts(
     reader: &Reader<'_>,
     tenant: TenantNo,
@@ -114,7 +113,7 @@ pub fn total_open(status: &ScheduleStatus) -> wire::OpenCounts {
     }
 }
 
-/// Open executions of a queue over tenants.
+/// Counts a queue's open executions across all tenants.
 #[must_use]
 pub fn backlog(resident: &Resident, no: QueueNo) -> wire::Backlog {
     let mut backlog = wire::Backlog::default();
@@ -124,7 +123,7 @@ pub fn backlog(resident: &Resident, no: QueueNo) -> wire::Backlog {
     backlog
 }
 
-/// A final or open execution, towards answers, as it is at the cluster's time `now`. `payload`: `None` leaves it out.
+/// Converts an execution for a response, as of the cluster time `now`. The payload is omitted if `payload` is `None`.
 #[must_use]
 pub fn show_execution(
     (resident, now): (&Resident, Timestamp),
@@ -148,8 +147,8 @@ pub fn show_execution(
     execution::execution_out(found, &shown)
 }
 
-/// A warning if an execution that backs off would keep the occurrences after `next` from running: after an outage of what the
-/// job needs, the schedule would stay silent for up to a whole backoff.
+/// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
+/// that the job needs, the schedule would then not run for up to a whole backoff period.
 fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option<wire::Warning> {
     if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)
         || rule.after_end().is_some()
@@ -173,7 +172,8 @@ fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option
     })
 }
 
-/// What showing a schedule needs of the in-memory state. Apply waits while that state is held, so rules are compiled without it.
+/// The data needed to show a schedule. It is copied from the state so that rules are compiled without the state lock,
+/// which blocks the state machine.
 pub struct ScheduleView<'a> {
     tenant: &'a TenantId,
     row: &'a Schedule,
@@ -184,7 +184,7 @@ pub struct ScheduleView<'a> {
 }
 
 impl ScheduleView<'_> {
-    /// Nominal times that have passed, that nothing will run, and that are not written down yet.
+    /// The past scheduled times that will never run, but have no skip record yet.
     #[must_use]
     pub fn lapsed(&self, status: &ScheduleStatus, now: Timestamp) -> Vec<SkipRecord> {
         let lapsed = |rule| punctual_calendar::planner::lapsed(self.row, status, rule, now.shown());
@@ -218,10 +218,11 @@ impl ScheduleView<'_> {
     }
 }
 
-/// A stored rule as its schedule is planned, ready to be asked. Prefer `compile`, which does not hold the state.
+/// Compiles a stored rule with the calendar versions that its schedule was planned with. Prefer `compile`, which does
+/// not hold the state lock.
 ///
 /// # Errors
-/// `internal`: a stored rule compiles.
+/// `internal`, because a stored rule should always compile.
 pub fn compiled(
     api: &Api,
     resident: &Resident,
@@ -231,10 +232,10 @@ pub fn compiled(
     compile_with(api, &resident.almanac, tenant, rows)
 }
 
-/// Compiles a stored rule. The caller must not hold the state.
+/// Compiles a stored rule. The caller must not hold the state lock.
 ///
 /// # Errors
-/// As `compiled`.
+/// The errors of `compiled`.
 pub fn compile(
     api: &Api,
     call: &Call,
@@ -260,7 +261,7 @@ fn compile_with(
         })
 }
 
-/// Prepares to show a schedule. The caller must not hold the state.
+/// Collects the data needed to show a schedule. The caller must not hold the state lock.
 #[must_use]
 pub fn view_schedule<'a>(
     api: &Api,
@@ -281,10 +282,10 @@ pub fn view_schedule<'a>(
     }
 }
 
-/// Reads and shows one schedule; in a dry run with the occurrences that would come.
+/// Reads a schedule for a response. In a dry run, it includes the upcoming occurrences.
 ///
 /// # Errors
-/// `tenant_not_found`, `schedule_not_found`, and any fault.
+/// `tenant_not_found`, `schedule_not_found`, and any storage fault.
 pub fn read_schedule(
     api: &Api,
     call: &Call,
@@ -294,10 +295,11 @@ pub fn read_schedule(
     read_schedule_of(api, call, tenant, id, None)
 }
 
-/// The same, with the definition and revision that it had after an earlier write: (generation, revision).
+/// Like `read_schedule`, but shows the definition that an earlier write stored. `written` is that write's generation
+/// and revision.
 ///
 /// # Errors
-/// As `read_schedule`.
+/// The errors of `read_schedule`.
 pub fn read_schedule_of(
     api: &Api,
     call: &Call,
@@ -348,10 +350,10 @@ pub fn read_schedule_of(
     Ok((shown, revision))
 }
 
-/// Reads and shows one execution.
+/// Reads an execution for a response.
 ///
 /// # Errors
-/// `tenant_not_found`, `execution_not_found`, and any fault.
+/// `tenant_not_found`, `execution_not_found`, and any storage fault.
 pub fn read_execution(
     api: &Api,
     call: &Call,
@@ -381,13 +383,13 @@ pub fn read_execution(
     Ok((shown, found.execution().revision))
 }
 
-/// What an answer shows of an execution.
+/// Selects how a response shows an execution.
 #[derive(Clone, Copy, Debug)]
 pub enum Image {
-    /// As it is now, with its payload.
+    /// The current state, with the payload.
     Full,
-    /// As it is now, without.
+    /// The current state, without the payload.
     Basic,
-    /// As the entry with this log index left it, without payload.
+    /// The state just after its creation at this log index, without the payload.
     CreatedAt(u64),
 }

@@ -1,6 +1,4 @@
-//! Answers on their way out.
-//!
-//! Callers: handlers make them, `server` and `forward` carry them.
+//! Defines the HTTP response that handlers return, with builders for its body and headers.
 
 use std::borrow::Cow;
 use std::io;
@@ -15,35 +13,32 @@ use punctual_base::ids::Revision;
 use punctual_model::command::outcome::Written;
 use punctual_validate::problem::{Code, Error, unwritable};
 
-/// The media type of almost every answer.
+/// The media type of almost every response.
 pub const JSON: &str = "application/json";
-/// The media type of problem answers.
+/// The media type of error responses.
 pub const PROBLEM: &str = "application/problem+json";
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// HTTP status.
     pub status: u16,
-    /// Media type of the body.
     pub content_type: Cow<'static, str>,
     /// Further headers, by lower-case name.
     pub headers: Vec<(Cow<'static, str>, String)>,
     pub body: Bytes,
-    /// What follows it, for answers that do not fit into memory. Only the node that was asked can give them.
+    /// The streamed rest of the body, for responses that do not fit in memory. It cannot be forwarded between nodes.
     pub pieces: Option<Pieces>,
 }
 
-/// The rest of a body, made while it is sent. Clones are the same one; whoever takes it first has it.
+/// A response body that is produced while it is sent. Clones share one stream, which can be taken only once.
 #[derive(Clone, Debug)]
 pub struct Pieces {
-    /// Bytes in all, if it has an end. Fewer come when something goes wrong on the way, and whoever reads notices.
+    /// The total length in bytes, if known. After an error fewer bytes are sent, so the client detects the failure.
     pub total: Option<u64>,
     source: Arc<Mutex<Option<mpsc::Receiver<io::Result<Bytes>>>>>,
 }
 
 impl Pieces {
-    /// `total` bytes that come out of `source`.
     #[must_use]
     pub fn new(total: Option<u64>, source: mpsc::Receiver<io::Result<Bytes>>) -> Self {
         Self {
@@ -52,7 +47,7 @@ impl Pieces {
         }
     }
 
-    /// Takes them.
+    /// Takes the stream. Returns `None` if it was already taken.
     #[must_use]
     pub fn take(&self) -> Option<mpsc::Receiver<io::Result<Bytes>>> {
         self.source.lock().take()
@@ -68,18 +63,18 @@ impl PartialEq for Pieces {
 impl Eq for Pieces {}
 
 impl Reply {
-    /// `value` as JSON.
+    /// A response with `value` as its JSON body.
     ///
     /// # Errors
-    /// `internal`, when it does not serialise (no type of `wire` does that).
+    /// `internal` if serialisation fails, which does not happen for the types in `wire`.
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
-        // Room for an execution or a lease, which most answers are.
+        // Enough for one execution or lease, the most common responses.
         let mut body = Vec::with_capacity(1_024);
         serde_json::to_writer(&mut body, value).map_err(|error| unwritable(&error))?;
         Ok(Self::raw(status, JSON, body))
     }
 
-    /// Bytes of some media type.
+    /// A response with the given media type and body.
     pub fn raw(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             status,
@@ -90,7 +85,7 @@ impl Reply {
         }
     }
 
-    /// A long body.
+    /// A response with a streamed body.
     #[must_use]
     pub fn pieces(content_type: &'static str, pieces: Pieces) -> Self {
         let total = pieces.total;
@@ -104,7 +99,7 @@ impl Reply {
         }
     }
 
-    /// No body (204).
+    /// A 204 response without a body.
     #[must_use]
     pub fn empty() -> Self {
         Self::raw(204, "", Bytes::new())
@@ -129,14 +124,14 @@ impl Reply {
         reply
     }
 
-    /// With one more header.
+    /// Adds a header.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
 
-    /// Adds the member `warnings` to a body that is a JSON object with members, if there are any warnings.
+    /// Adds the field `warnings` to the body, if there are any. The body must be a non-empty JSON object.
     #[must_use]
     pub fn warning_of(mut self, warnings: &[punctual_wire::Warning]) -> Self {
         if !warnings.is_empty()
@@ -148,25 +143,25 @@ impl Reply {
         self
     }
 
-    /// With the revision as `ETag`.
+    /// Adds the revision as the `ETag` header.
     #[must_use]
     pub fn etag(self, revision: Revision) -> Self {
         self.with("etag", format!("\"{revision}\""))
     }
 
-    /// With `X-Log-Index`.
+    /// Adds the `X-Log-Index` header.
     #[must_use]
     pub fn at_index(self, index: u64) -> Self {
         self.with("x-log-index", index.to_string())
     }
 
-    /// With `X-Outcome`.
+    /// Adds the `X-Outcome` header.
     #[must_use]
     pub fn outcome(self, written: Written) -> Self {
         self.with("x-outcome", written_word(written))
     }
 
-    /// With `Idempotency-Replayed`, when it is one.
+    /// Adds the `Idempotency-Replayed` header if `replayed` is true.
     #[must_use]
     pub fn replayed(self, replayed: bool) -> Self {
         if replayed {
@@ -176,7 +171,6 @@ impl Reply {
         }
     }
 
-    /// The value of a header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
@@ -186,7 +180,7 @@ impl Reply {
     }
 }
 
-/// The word of `X-Outcome`.
+/// The value of the `X-Outcome` header.
 #[must_use]
 pub const fn written_word(written: Written) -> &'static str {
     match written {

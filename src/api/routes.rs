@@ -1,7 +1,6 @@
-//! The table of calls: router, document and metrics read the same rows.
+//! Defines the route table, which drives routing, permissions, the OpenAPI document and request metrics.
 //!
-//! Callers: handler modules fill it, `dispatch` matches against it, `openapi` describes it.
-//! Invariants: a path and method lead to at most one row; every row is in the document (a test says so).
+//! Invariants: a method and path match at most one route. Every route is in the OpenAPI document, which a test checks.
 
 mod matching;
 
@@ -20,7 +19,7 @@ use punctual_validate::problem::{Code, Error};
 
 pub use matching::{Matched, Routes};
 
-/// What a handler is.
+/// A function that handles the requests to one endpoint.
 pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>>;
 
 /// A check that can reject a request before its handler runs.
@@ -35,25 +34,27 @@ macro_rules! handler {
 }
 pub use handler;
 
-/// Who may answer a call.
+/// Which node can handle a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Any node, from what it is itself.
+    /// Any node, from its own local information.
     Local,
-    /// Any node, from the replicated state, linearizable unless told otherwise.
+    /// Any node, from the replicated state. The read is linearizable by default.
     Read,
     /// The leader; other nodes forward.
     Leader,
 }
 
-/// Whether a call may wait for minutes. Then it holds a slot of those that wait, and the leader has as long to answer.
+/// Whether a request may long-poll. A long poll counts against the limit for waiting requests, and has a longer timeout
+/// when forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// It is answered at once.
+    /// The response is sent at once.
     Never,
-    /// With `wait_ms`, for a result. The leader answers it then, because it sees the result first.
+    /// The request waits for a result if it has `wait_ms`. The leader then handles it, because it sees the result
+    /// first.
     Asked,
-    /// For work, or until a new member has the log.
+    /// The request may always wait, for example for jobs or for a new member to catch up.
     Always,
 }
 
@@ -61,9 +62,9 @@ pub enum Waits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Param {
     pub name: &'static str,
-    /// `string`, `integer`, `boolean`, `instant`.
+    /// The parameter's type: `string`, `integer`, `boolean` or `instant`.
     pub kind: &'static str,
-    /// What it does.
+    /// The description in the OpenAPI document.
     pub about: &'static str,
 }
 
@@ -85,7 +86,7 @@ pub const READ_PARAMS: &[Param] = &[
     ),
 ];
 
-/// Every call that may change something has it, without asking.
+/// Added automatically to every route that can change something.
 const DRY_RUN: Param = param(
     "dry_run",
     "boolean",
@@ -105,14 +106,14 @@ pub const LIST_PARAMS: &[Param] = &[
     ),
 ];
 
-/// A schema used by a row.
+/// The JSON schema of a request or response body.
 #[derive(Clone)]
 pub struct SchemaUse {
-    /// Its name in the document.
+    /// The schema's name in the OpenAPI document.
     pub name: String,
-    /// It is a page of these.
+    /// Whether the body is a page of items with this schema.
     pub page: bool,
-    /// Adds it, and what it refers to.
+    /// Adds this schema, and all that it references, to a list.
     pub collect: fn(&mut Vec<(String, RefOr<Schema>)>),
 }
 
@@ -121,63 +122,60 @@ fn collect<T: ToSchema>(out: &mut Vec<(String, RefOr<Schema>)>) {
     T::schemas(out);
 }
 
-/// One call.
+/// The definition of one API endpoint.
 #[derive(Clone)]
 pub struct Route {
     /// `GET`, `PUT`, …
     pub method: &'static str,
     /// Path with `{names}`; the last part may end in `:action`.
     pub pattern: &'static str,
-    /// Operation id in the document, route label in metrics.
+    /// The OpenAPI operation id, which is also the route label in metrics.
     pub id: &'static str,
-    /// Its place in the table; names its counters.
+    /// The route's position in the table, which indexes its counters.
     pub number: usize,
-    /// Group in the document.
+    /// The OpenAPI tag that groups related endpoints.
     pub tag: &'static str,
-    /// What it does.
     pub summary: &'static str,
-    /// Who may answer.
     pub access: Access,
-    /// What it asks of its caller; `None`: [`Right::Administer`].
+    /// The right that the caller needs. `None` means [`Right::Administer`].
     pub needs: Option<Right>,
-    /// It shows and changes only what its caller reaches.
+    /// Whether the handler limits itself to the tenants and queues that the caller can access.
     pub narrows: bool,
-    /// It accepts a token that is limited to granted collections.
+    /// Whether the route accepts a token that is limited to granted collections.
     pub takes_grants: bool,
     /// Runs before the handler, to check that the caller may access the objects in the path.
     pub guard: Option<Guard>,
-    /// Whether it may wait.
     pub waits: Waits,
-    /// It has places of its own when the node has as many requests in hand as it may.
+    /// Whether the route has reserved capacity when the node is at its limit of concurrent requests.
     pub is_vital: bool,
-    /// It answers a page.
+    /// Whether the response is a page of a list.
     pub lists: bool,
     /// Query parameters.
     pub params: Vec<Param>,
-    /// It is about the node itself: a stale read of it does not wait until a restarted node has caught up.
+    /// Whether a stale read is served before a restarted node has caught up. Used by routes that describe the node
+    /// itself.
     pub any_time: bool,
-    /// It adds work, which is refused while the disk is nearly full.
+    /// Whether the route adds work, and is therefore rejected while the disk is nearly full.
     pub adds_work: bool,
-    /// It takes an `Idempotency-Key`.
+    /// Whether the route supports `Idempotency-Key`.
     pub keyed: bool,
-    /// The field by which a repeat is known instead, so that such a key is refused.
+    /// The body field that identifies retries. If set, the `Idempotency-Key` header is rejected.
     pub repeated_by: Option<&'static str>,
-    /// It takes `If-Match` and `If-None-Match`.
+    /// Whether the route supports `If-Match` and `If-None-Match`.
     pub conditional: bool,
-    /// Body, and whether it must be there.
+    /// The schema of the request body, and whether the body is required.
     pub body: Option<(SchemaUse, bool)>,
-    /// Good answers: status, what it says, body.
+    /// The successful responses: status, description and body schema.
     pub answers: Vec<(u16, &'static str, Option<SchemaUse>)>,
-    /// Media type of the good answers.
+    /// Media type of the successful responses.
     pub media: &'static str,
-    /// Codes of its own, beside the general ones.
+    /// Error codes specific to this route, in addition to the general ones.
     pub problems: &'static [Code],
-    /// Who answers.
     pub handler: Handler,
 }
 
 impl Route {
-    /// A row; `id` names it in the document and in metrics.
+    /// Creates a route. `id` names it in the OpenAPI document and in metrics.
     #[must_use]
     pub fn new(
         method: &'static str,
@@ -215,7 +213,7 @@ impl Route {
         }
     }
 
-    /// Its group and what it does.
+    /// Sets the OpenAPI tag and summary.
     #[must_use]
     pub fn says(mut self, tag: &'static str, summary: &'static str) -> Self {
         self.tag = tag;
@@ -223,7 +221,7 @@ impl Route {
         self
     }
 
-    /// Reads the replicated state.
+    /// Marks the route as a read of the replicated state.
     #[must_use]
     pub fn reads(mut self) -> Self {
         self.access = Access::Read;
@@ -233,46 +231,46 @@ impl Route {
         self
     }
 
-    /// What it asks of its caller.
+    /// Sets the right that the caller needs.
     #[must_use]
     pub fn needs(mut self, right: Right) -> Self {
         self.needs = Some(right);
         self
     }
 
-    /// Shows and changes only what its caller reaches.
+    /// Declares that the handler limits itself to the tenants and queues that the caller can access.
     #[must_use]
     pub fn narrows(mut self) -> Self {
         self.narrows = true;
         self
     }
 
-    /// What it asks of its caller.
+    /// The right that the caller needs.
     #[must_use]
     pub fn right(&self) -> Right {
         self.needs.unwrap_or(Right::Administer)
     }
 
-    /// Whether it is about all tenants and queues.
+    /// Whether the route applies to all tenants and queues.
     #[must_use]
     pub fn is_about_all(&self) -> bool {
         !self.narrows && !self.path_names().any(|name| name == "tenant")
     }
 
-    /// Whether it is about all queues of a tenant, as what operators do to one is.
+    /// Whether the route applies to all queues of a tenant, as operator actions on a tenant do.
     #[must_use]
     pub fn is_about_all_queues(&self) -> bool {
         self.right() == Right::Operate && self.path_names().any(|name| name == "tenant")
     }
 
-    /// Reads what only the leader knows.
+    /// Marks the route as a read of data that only the leader has.
     #[must_use]
     pub fn asks_leader(mut self) -> Self {
         self.access = Access::Leader;
         self
     }
 
-    /// Writes, through the leader.
+    /// Marks the route as a write, which the leader handles.
     #[must_use]
     pub fn writes(mut self) -> Self {
         self.access = Access::Leader;
@@ -281,14 +279,14 @@ impl Route {
         self
     }
 
-    /// Answers stale reads at any time.
+    /// Serves stale reads even before a restarted node has caught up.
     #[must_use]
     pub fn at_any_time(mut self) -> Self {
         self.any_time = true;
         self
     }
 
-    /// What it writes is more work.
+    /// Marks the route as adding work, so that it is rejected while the disk is nearly full.
     #[must_use]
     pub fn adds_work(mut self) -> Self {
         self.adds_work = true;
@@ -306,21 +304,21 @@ impl Route {
         )
     }
 
-    /// Waits in any case.
+    /// Marks every request to this route as a long poll.
     #[must_use]
     pub fn waits(mut self) -> Self {
         self.waits = Waits::Always;
         self
     }
 
-    /// Knows a repeat by a field of its body.
+    /// Declares that this body field identifies retries, instead of an `Idempotency-Key`.
     #[must_use]
     pub fn repeated_by(mut self, field: &'static str) -> Self {
         self.repeated_by = Some(field);
         self
     }
 
-    /// Whether a call with this decoded query may wait.
+    /// Whether a request with this decoded query may long-poll.
     ///
     /// # Errors
     /// `invalid_parameter`.
@@ -332,21 +330,21 @@ impl Route {
         }
     }
 
-    /// Takes `If-Match` and `If-None-Match`.
+    /// Declares support for `If-Match` and `If-None-Match`.
     #[must_use]
     pub fn conditional(mut self) -> Self {
         self.conditional = true;
         self
     }
 
-    /// Is answered even by a node that has as many requests in hand as it may.
+    /// Serves the route even when the node is at its limit of concurrent requests.
     #[must_use]
     pub fn vital(mut self) -> Self {
         self.is_vital = true;
         self
     }
 
-    /// Lists, in pages.
+    /// Marks the route as a paginated list.
     #[must_use]
     pub fn lists(mut self) -> Self {
         self.lists = true;
@@ -354,28 +352,28 @@ impl Route {
         self
     }
 
-    /// One more query parameter.
+    /// Declares a query parameter.
     #[must_use]
     pub fn param(mut self, name: &'static str, kind: &'static str, about: &'static str) -> Self {
         self.params.push(param(name, kind, about));
         self
     }
 
-    /// A body that must be there.
+    /// Declares a required request body.
     #[must_use]
     pub fn takes<T: ToSchema>(mut self) -> Self {
         self.body = Some((schema_use::<T>(false), true));
         self
     }
 
-    /// A body that may be left out.
+    /// Declares an optional request body.
     #[must_use]
     pub fn may_take<T: ToSchema>(mut self) -> Self {
         self.body = Some((schema_use::<T>(false), false));
         self
     }
 
-    /// A good answer with a body.
+    /// Declares a successful response with a JSON body.
     #[must_use]
     pub fn gives<T: ToSchema>(mut self, status: u16, about: &'static str) -> Self {
         self.answers
@@ -383,14 +381,14 @@ impl Route {
         self
     }
 
-    /// A page of items.
+    /// Declares a successful response that is a page of `T`.
     #[must_use]
     pub fn gives_page<T: ToSchema>(mut self, about: &'static str) -> Self {
         self.answers.push((200, about, Some(schema_use::<T>(true))));
         self
     }
 
-    /// A good answer without a described body.
+    /// Declares a successful response without a schema.
     #[must_use]
     pub fn gives_bare(mut self, status: u16, about: &'static str, media: &'static str) -> Self {
         self.answers.push((status, about, None));
@@ -398,14 +396,14 @@ impl Route {
         self
     }
 
-    /// Codes of its own.
+    /// Declares the error codes specific to this route.
     #[must_use]
     pub fn refuses(mut self, problems: &'static [Code]) -> Self {
         self.problems = problems;
         self
     }
 
-    /// Names in the pattern, in order.
+    /// The names of the path parameters, in order.
     pub fn path_names(&self) -> impl Iterator<Item = &'static str> {
         self.pattern.split('/').filter_map(|part| {
             let (name, _) = part.strip_prefix('{')?.split_once('}')?;

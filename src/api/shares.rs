@@ -1,8 +1,8 @@
-//! Each tenant's share of a node, so that one tenant cannot use up what all of them need.
+//! Limits each tenant's share of a node's capacity, so that one tenant cannot starve the others.
 //!
-//! A [`Pool`] divides a fixed capacity and rejects at once. A [`PerCaller`] limit gives every caller the same capacity and makes
-//! requests wait briefly. Callers: `server`, `dispatch`, `offload`, and handlers that write.
-//! A share is named by [`crate::access::Rights::share`]. Tokens that can access all tenants have none.
+//! A [`CapacityPool`] divides a fixed capacity and rejects at once. A [`PerCallerLimit`] gives every caller the same
+//! capacity and makes requests wait briefly. [`crate::access::Rights::share`] names a caller's share. Tokens that can
+//! access all tenants have none.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -16,13 +16,13 @@ use punctual_base::width;
 use punctual_validate::problem::{Code, Error, LimitMet};
 use punctual_wire::limits::{self, Bound};
 
-/// Idle callers are forgotten when a limit knows at least this many.
+/// Idle callers are removed once a limit tracks at least this many callers.
 const SWEEP_FROM: usize = 1_024;
 
 /// A capacity that all tenants share.
 #[derive(Debug)]
 pub struct Pool {
-    /// What it counts, for errors.
+    /// The name of the limited resource, for error messages.
     what: &'static str,
     limit: u64,
     usage: Mutex<Usage>,
@@ -34,7 +34,7 @@ struct Usage {
     by_share: BTreeMap<Arc<str>, u64>,
 }
 
-/// One unit of a [`Pool`], until it is dropped.
+/// Holds one unit of a [`CapacityPool`] until dropped.
 #[derive(Debug)]
 pub struct Slot {
     pool: Arc<Pool>,
@@ -81,7 +81,7 @@ impl Pool {
         })
     }
 
-    /// Like [`Pool::take`], for a capacity that is enforced elsewhere: only callers with a share are counted.
+    /// Like [`CapacityPool::take`], for a capacity that is enforced elsewhere: only callers with a share are counted.
     pub fn take_share(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<Option<Slot>, Error> {
         share.map(|share| self.take(Some(share))).transpose()
     }
@@ -117,7 +117,7 @@ fn too_many(bound: &Bound, limit: u64, detail: String) -> Error {
 /// A limit that applies to each caller separately. Requests of one caller are served in order of arrival.
 #[derive(Debug)]
 pub struct PerCaller {
-    /// What it counts, for errors.
+    /// The name of the limited resource, for error messages.
     what: &'static str,
     bound: &'static Bound,
     callers: Mutex<BTreeMap<String, Weak<Semaphore>>>,
@@ -145,7 +145,7 @@ impl PerCaller {
         made
     }
 
-    /// Takes `amount`, or the whole limit if that is less, however long it takes.
+    /// Acquires `amount` units, capped at the limit. Waits without a timeout.
     pub(crate) async fn wait_for(
         &self,
         caller: &str,
@@ -155,10 +155,10 @@ impl PerCaller {
         self.of(caller).acquire_many_owned(amount).await.ok()
     }
 
-    /// Takes `amount`, or the whole limit if that is less.
+    /// Acquires `amount` units, capped at the limit.
     ///
     /// # Errors
-    /// `too_many_requests` after `tenant_wait_ms`.
+    /// `too_many_requests` after waiting for `tenant_wait_ms`.
     pub async fn take(&self, caller: &str, amount: usize) -> Result<OwnedSemaphorePermit, Error> {
         let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
         let taken = tokio::time::timeout(patience, self.wait_for(caller, amount)).await;
@@ -172,10 +172,10 @@ impl PerCaller {
         })
     }
 
-    /// Keeps one tenant from queueing so many writes that those of other tenants, and firing, wait long behind them.
+    /// Limits a tenant's queued writes, so that they do not delay other tenants' writes or the firing of schedules.
     ///
     /// # Errors
-    /// As [`PerCaller::take`].
+    /// The errors of [`PerCallerLimit::take`].
     pub async fn pace(
         &self,
         call: &Call,
@@ -192,13 +192,13 @@ impl PerCaller {
 /// The limits that apply after a request was authenticated, on the node that handles it.
 #[derive(Debug)]
 pub struct Shares {
-    /// Includes the requests that other nodes forward.
+    /// Long polls, including those that other nodes forward.
     pub waiting: Arc<Pool>,
     pub consumers: Arc<Pool>,
     pub threads: PerCaller,
     pub dry_runs: PerCaller,
     pub writes: PerCaller,
-    /// Apart from `writes`, so that a tenant's renewals do not wait behind its own batches.
+    /// Separate from `writes`, so that a tenant's lease renewals do not wait behind its own batches.
     pub reports: PerCaller,
 }
 

@@ -1,10 +1,9 @@
-//! The token that begins everything.
+//! Creates the first admin token if the cluster has none, and shows it to the operator once. The same background task
+//! flushes the records of token use.
 //!
-//! Purpose: a cluster that nobody could administer gives itself an admin token, and its leader tells it, once. Callers:
-//! `node`, which runs `tend_access` as long as it serves.
-//! Why one is enough for founders that start together: the leader makes it by a command, apply takes one token of a name, and
-//! every node finds it in the state afterwards. The leader that made it tells it when it is in the state, also after
-//! an answer was lost; a restart finds it there and tells nothing.
+//! Nodes that start together create only one token: the leader creates it with a command, and the state machine accepts
+//! each name once. That leader shows the token when it appears in the state, even if the command's response was lost. A
+//! restarted node finds the token in the state and shows nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,22 +17,22 @@ use punctual_model::access::{Role, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken};
 use punctual_model::command::{Command, Envelope, Expect};
 
-/// How often a node without an admin token looks again.
+/// Interval between checks while the cluster has no admin token.
 const SOON: Duration = Duration::from_millis(100);
-/// How often notes are sent.
+/// Interval at which recorded token uses and denials are written to the log.
 const NOTES: Duration = Duration::from_secs(60);
-/// How often it is looked whether there is an admin token.
+/// Interval between checks that an admin token still exists.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Where the first token comes from, and who is told.
+/// The source of the first admin token, and how to show it to the operator.
 pub struct FirstToken {
-    /// Given by the operator; `None`: it is drawn and told.
+    /// A token supplied by the operator. If `None`, a random token is generated and shown.
     pub given: Option<String>,
-    /// Tells the operator, and nobody else.
+    /// Shows a generated token to the operator only.
     pub tell: Box<dyn Fn(&str) + Send + Sync>,
 }
 
-/// A new token, from the system's random source. `None`: it has none.
+/// Generates a token from the system's random source. Returns `None` if that source is unavailable.
 #[must_use]
 pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
     let bytes = runtime.secret()?;
@@ -41,7 +40,8 @@ pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
     Some(format!("{PREFIX}{digits}"))
 }
 
-/// Sees to it that there is an admin token, and that notes about callers reach the log. Runs for ever.
+/// Background task that ensures that an admin token exists, and writes token uses and denials to the log. Never
+/// returns.
 pub async fn tend_access(api: Arc<Api>, first: FirstToken) {
     let mut made = None;
     let mut since_notes = Duration::ZERO;
@@ -65,7 +65,8 @@ pub async fn tend_access(api: Arc<Api>, first: FirstToken) {
     }
 }
 
-/// Whether somebody can administer the cluster. At first nobody can, until all nodes have said that they read tokens.
+/// Whether a valid admin token exists. A new cluster has none until all its nodes have reported that they support
+/// tokens.
 pub fn has_admin(api: &Api) -> bool {
     let now = api.leader.now();
     let resident = api.replica.resident();
@@ -106,7 +107,7 @@ async fn make_admin(api: &Api, first: &FirstToken, made: &mut Option<String>) {
         spec,
         expect: Expect::Absent,
     });
-    // Whatever came of it is in the state, or it is tried again: before all nodes read what it needs, for instance.
+    // The caller checks the state and retries. The command can fail, for example, until all nodes support tokens.
     let _seen_in_the_state = api
         .leader
         .submit(vec![Envelope::leader(Command::Admin(put))])

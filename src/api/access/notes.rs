@@ -1,8 +1,9 @@
-//! What is remembered of callers until it goes to the log: tokens that were used, and denials.
+//! Buffers token uses and denied requests, so that `last_used_at` and the audit log do not cost a log entry per
+//! request.
 //!
-//! Purpose: `last_used_at` and the audit log cost no entry a call. Callers: [`super::Api::admit`] notes, `tend_access` sends.
-//! Invariants: all of it is bounded. A token is noted once an hour; of denials the same one once a minute, and at most
-//! [`DENIALS_MAX`] different ones; all are counted in `/metrics`. Notes are lost with the process.
+//! Invariant: the buffer is limited. A token's use is recorded once an hour. The same denial is recorded once a minute,
+//! up to [`DENIALS_MAX`] different ones, but `/metrics` counts them all. Buffered records are lost when the process
+//! exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,15 +24,15 @@ use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_model::command::{Actor, Command, Envelope};
 use punctual_validate::problem::{Code, Error};
 
-/// How fine `last_used_at` is.
+/// The resolution of `last_used_at`.
 const USE_STEP: Millis = Millis::hours(1);
-/// Tokens that are noted at a time.
+/// Maximum number of token uses in the buffer.
 const USED_MAX: usize = 100;
-/// Different denials that are noted at a time.
+/// Maximum number of different denials in the buffer.
 const DENIALS_MAX: usize = 20;
-/// Unknown tokens a second that are looked into.
+/// Maximum number of lookups of unknown tokens per second.
 const FAILURES_MAX: u32 = 50;
-/// Where a node takes the notes of another. No client reaches it: the table of calls does not know it.
+/// The path to which followers send their buffered records. It is not in the route table, so clients cannot use it.
 pub const PATH: &str = "/peers/access-notes";
 
 #[derive(Debug, Default)]
@@ -44,12 +45,12 @@ pub struct Notes {
 #[derive(Debug, Default)]
 struct Pending {
     used: BTreeSet<TokenId>,
-    /// By name of the caller (empty: not known) and call.
+    /// Denial counts by caller name (empty if unknown), and by endpoint with error code.
     denied: BTreeMap<(String, String), u64>,
 }
 
 impl Notes {
-    /// Counts a token that is not known; `false`: there were too many in this second.
+    /// Counts a request with an unknown token. Returns `false` if this second's limit is exceeded.
     pub(super) fn may_fail(&self, now: Millis) -> bool {
         let second = now.0 / 1_000;
         let mut failures = self.failures.lock();
@@ -60,7 +61,7 @@ impl Notes {
         failures.1 <= FAILURES_MAX
     }
 
-    /// Calls denied by this node.
+    /// The number of requests that this node has denied.
     pub fn denied(&self) -> u64 {
         self.denied.load(Ordering::Relaxed)
     }
@@ -135,7 +136,7 @@ pub fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
     }
 }
 
-/// Sends what was noted to the log: directly, or through the leader.
+/// Writes the buffered records to the log, or forwards them to the leader.
 pub(super) async fn send_notes(api: &Api) {
     let Some(pending) = api.access.take() else {
         return;
@@ -163,7 +164,7 @@ async fn write_notes(api: &Api, pending: Pending) {
     let _lost_with_the_office = api.leader.submit(pending.into_commands()).await;
 }
 
-/// Takes the notes of another node.
+/// Writes the records that another node forwarded to the log.
 pub(crate) async fn take_notes(api: &Arc<Api>, body: &Bytes) -> Reply {
     match serde_json::from_slice::<Sent>(body) {
         Ok(sent) if api.leader.in_office() => {
@@ -177,7 +178,7 @@ pub(crate) async fn take_notes(api: &Arc<Api>, body: &Bytes) -> Reply {
     }
 }
 
-/// [`Pending`] as JSON, whose maps have text keys only.
+/// The JSON form of [`PendingRecords`]. It uses lists, because JSON map keys must be strings.
 #[derive(Serialize, Deserialize)]
 struct Sent {
     used: Vec<TokenId>,

@@ -1,4 +1,5 @@
-//! What a caller reaches of things that no path names: leases, workers, audit records, what lists show.
+//! Applies a token's tenant and queue limits to stored objects: executions, schedules, leases, workers and audit
+//! records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
 impl Rights {
-    /// The tenants whose work may be granted; `None`: all.
+    /// The tenants whose jobs the caller may claim. `None` means all tenants.
     #[must_use]
     pub fn tenants_of(&self, resident: &Resident) -> Option<BTreeSet<TenantNo>> {
         self.token.as_ref()?.spec.tenants.as_ref()?;
@@ -31,7 +32,7 @@ impl Rights {
         Some(reached.map(|(no, _)| *no).collect())
     }
 
-    /// The queues whose work is shown, deleted ones too; `None`: all.
+    /// The queues whose jobs the caller may see, including deleted queues. `None` means all queues.
     #[must_use]
     pub fn queues_of(&self, resident: &Resident) -> Option<BTreeSet<QueueNo>> {
         self.token.as_ref()?.spec.queues.as_ref()?;
@@ -42,14 +43,14 @@ impl Rights {
         Some(reached.map(|(no, _)| *no).collect())
     }
 
-    /// Whether what runs in a queue is reached, also after the queue was deleted.
+    /// Whether the caller can access the jobs of a queue, which may have been deleted.
     #[must_use]
     pub fn reaches_work_in(&self, resident: &Resident, queue: QueueNo) -> bool {
         let name = || resident.queue_name(queue);
         self.reaches_all_queues() || name().is_some_and(|id| self.reaches_queue(id.as_str()))
     }
 
-    /// Whether a lease is one of a tenant and a queue that are reached.
+    /// Whether the caller can access a lease's tenant and queue.
     #[must_use]
     pub fn reaches_lease(&self, resident: &Resident, lease: &Lease) -> bool {
         let tenant = resident.tenants.get(&lease.tenant);
@@ -58,8 +59,8 @@ impl Rights {
             && queue.is_none_or(|row| self.reaches_queue(row.id.as_str()))
     }
 
-    /// Whether a worker's word on a lease is heard. Of one that is over only who held it knows token, attempt and
-    /// worker, and without them the answer is `unknown` anyway.
+    /// Whether the caller may report on the lease that `item` names. Ended leases need no check: only the holder knows
+    /// the fencing token, attempt and worker, and without those the result is `unknown`.
     #[must_use]
     pub fn reaches_named(&self, resident: &Resident, item: &LeaseRef) -> bool {
         if self.is_whole() {
@@ -100,7 +101,7 @@ impl Rights {
         is_subset(seen.owner.as_ref().and_then(|o| o.queues.as_deref()), own)
     }
 
-    /// Whether an audit record is shown.
+    /// Whether the caller may read an audit record.
     #[must_use]
     pub fn reads_about(&self, parts: &Parts<'_>) -> bool {
         match (parts.tenant, parts.object) {
@@ -110,7 +111,7 @@ impl Rights {
         }
     }
 
-    /// A queue without the names of tenants that are not reached.
+    /// Removes the names of tenants that the caller cannot access from a queue.
     #[must_use]
     pub fn shown_queue(&self, mut queue: wire::Queue) -> wire::Queue {
         if let Some(weights) = &mut queue.weights {
@@ -122,7 +123,7 @@ impl Rights {
         queue
     }
 
-    /// An execution without what its payload, worker and errors say, unless they may be seen.
+    /// Removes an execution's payload, webhook, result, progress and errors, unless the caller may read payloads.
     #[must_use]
     pub fn shown_execution(&self, mut shown: v1::Execution) -> v1::Execution {
         if self.sees_payloads() {
@@ -141,11 +142,11 @@ impl Rights {
     }
 }
 
-/// Whether the caller reaches the queue of the execution or schedule that the path names: if not, it is not there. A
-/// `PUT` would create it, so its action says what is in the way.
+/// Checks that the caller can access the queue of the execution or schedule in the path. If not, the object is reported
+/// as not found. A `PUT` creates missing objects, so its action reports the conflict instead.
 ///
 /// # Errors
-/// `execution_not_found`, `schedule_not_found`, and any fault.
+/// `execution_not_found`, `schedule_not_found`, and any storage fault.
 pub(crate) fn check_named(api: &Api, route: &Route, call: &Call) -> Result<(), Error> {
     if let Some(guard) = route.guard {
         guard(api, call)?;
@@ -172,10 +173,10 @@ pub(crate) fn check_named(api: &Api, route: &Route, call: &Call) -> Result<(), E
     Err(error)
 }
 
-/// Whether an execution of a tenant is in a queue that the caller reaches, or is not there.
+/// Whether the caller can access an execution's queue. Returns `true` if the execution does not exist.
 ///
 /// # Errors
-/// `tenant_not_found`, and any fault.
+/// `tenant_not_found`, and any storage fault.
 pub(crate) fn reaches_execution(
     api: &Api,
     call: &Call,
@@ -191,11 +192,11 @@ pub(crate) fn reaches_execution(
     Ok(queue.is_none_or(|queue| call.rights.reaches_work_in(&reader, queue)))
 }
 
-/// Whether whoever holds a unique key is in a queue that the caller reaches. Who does not reach the holder does not
-/// cancel it by taking its place.
+/// Whether the caller can access all executions that hold a unique key. A caller must not cancel an inaccessible
+/// execution by replacing it.
 ///
 /// # Errors
-/// `tenant_not_found`, and any fault.
+/// `tenant_not_found`, and any storage fault.
 pub(crate) fn reaches_holder(
     api: &Api,
     call: &Call,
@@ -214,7 +215,7 @@ pub(crate) fn reaches_holder(
     })
 }
 
-/// The workers that the caller can see and stop, with this id or with any, in order of their ids.
+/// The workers that the caller can see and stop, sorted by id. If `id` is given, only workers with that id.
 #[must_use]
 pub fn workers_of(api: &Api, rights: &Rights, id: Option<&WorkerId>) -> Vec<WorkerSeen> {
     let mut found = api

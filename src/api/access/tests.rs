@@ -1,4 +1,4 @@
-//! Tokens as texts, and what they cover.
+//! Tests token parsing, scope patterns and the rate limit for unknown tokens.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Actions on tenants, queues, keys and pauses.
+//! Submits the commands that change tenants, queues, concurrency keys and pauses.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use punctual_validate::convert::queue::defaults_out;
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// Carries a command about the cluster, a tenant, a queue or a key, one at a time for each object.
+/// Submits a command that changes the cluster, a tenant, a queue or a key. Commands for the same object run one at a
+/// time.
 pub async fn administer(
     api: &Arc<Api>,
     call: &Call,
@@ -26,7 +27,7 @@ pub async fn administer(
     api.carry_or_refuse(call, purpose, command).await
 }
 
-/// What a request gets from the queue that it names.
+/// The default job settings of `queue`, or of the default queue if none is named.
 pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueDefaults> {
     api.replica
         .defaults_of(queue.unwrap_or("default"))
@@ -34,7 +35,7 @@ pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueD
         .map(defaults_out)
 }
 
-/// Pauses something, or lets it go on.
+/// Pauses or resumes the object that `scope` names.
 pub async fn set_pause(
     api: &Arc<Api>,
     call: &Call,

@@ -1,4 +1,4 @@
-//! Actions on batches.
+//! Creates batches, and adds submitted executions to them.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use punctual_wire::{self as wire, limits};
 
 /// The batch that a request's submissions join.
 pub(super) struct Target {
-    /// The default queue of its members.
+    /// The default queue of the batch's members.
     queue: QueueId,
     add: AddToBatch,
 }
 
-/// A batch whose queue the caller can access.
+/// Reads a batch. A batch whose queue the caller cannot access is reported as not found.
 pub fn visible_batch(
     api: &Api,
     call: &Call,

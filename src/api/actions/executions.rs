@@ -1,4 +1,4 @@
-//! Actions on executions.
+//! Submits, cancels, replays, reschedules and deletes executions.
 
 use std::sync::Arc;
 
@@ -24,10 +24,10 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// Checks a submission and makes its command.
+/// Validates a submission and builds its command.
 ///
 /// # Errors
-/// `invalid_request` with the places below `at`.
+/// `invalid_request`, with JSON pointers below `at`.
 pub fn submission(
     api: &Api,
     call: &Call,
@@ -36,7 +36,7 @@ pub fn submission(
     (tenant, now): (&TenantId, Timestamp),
 ) -> Result<SubmitExecution, Error> {
     let content = match body.execution_id {
-        // Only a chosen id is ever compared.
+        // The fingerprint is compared only if the client chose the execution id.
         Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
         None => 0,
     };
@@ -88,7 +88,7 @@ pub async fn submit_execution(
     body: wire::SubmitExecution,
     purpose: Purpose,
 ) -> Result<Done, Error> {
-    // A repeat is answered before `past: reject` can find that time has passed.
+    // Replay a retried request first. Otherwise `past: reject` could reject it because its due time has since passed.
     if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
         return Ok(Done::of(answer)?);
     }
@@ -98,10 +98,10 @@ pub async fn submit_execution(
     api.carry_or_refuse(call, &purpose, command).await
 }
 
-/// Submits executions together. Answers by position; whatever is wrong with an item is in its result.
+/// Submits several executions together. Returns one result or error per item, in order.
 ///
 /// # Errors
-/// When the batch as a whole cannot be carried out.
+/// Only if the whole request fails.
 pub async fn submit_executions(
     api: &Arc<Api>,
     call: &Call,
@@ -135,7 +135,7 @@ pub async fn submit_executions(
                 places.push((i, purpose.key));
                 results.push(Ok(None));
             }
-            // What was right the first time may be wrong by now.
+            // A retried item may have become invalid since it succeeded, so look for a stored outcome.
             Err(error) => results.push(match api.recall(purpose.key, tenant.as_str()) {
                 Ok(Some(answer)) => Done::of(answer).map(Some).map_err(Error::from),
                 Ok(None) => Err(error),
@@ -162,7 +162,6 @@ pub async fn submit_executions(
     Ok(results)
 }
 
-/// Asks for the end of an execution.
 pub async fn cancel_execution(
     api: &Arc<Api>,
     call: &Call,
@@ -199,7 +198,7 @@ pub async fn replay_execution(
     api.carry_or_refuse(call, purpose, command).await
 }
 
-/// What marks a due time as a calendar time, once every member reads that.
+/// The current clock offset, which marks a due time as calendar time. `None` until all nodes support clock corrections.
 pub fn due_offset(api: &Api) -> Option<i64> {
     let cluster = &api.replica.resident().cluster;
     cluster
@@ -207,7 +206,7 @@ pub fn due_offset(api: &Api) -> Option<i64> {
         .then(|| cluster.corrections.offset())
 }
 
-/// Changes when an execution may run; `due_at`: `None` is at once.
+/// Changes an execution's due time. A `due_at` of `None` means now.
 pub async fn reschedule_execution(
     api: &Arc<Api>,
     call: &Call,
@@ -227,10 +226,10 @@ pub async fn reschedule_execution(
     api.carry_or_refuse(call, purpose, command).await
 }
 
-/// Replays or discards dead letters. Answers by position.
+/// Replays or discards dead letters. Returns one result per id, in order.
 ///
 /// # Errors
-/// When the call as a whole cannot be carried out.
+/// Only if the whole request fails.
 pub async fn deal_with_dead_letters(
     api: &Arc<Api>,
     call: &Call,
@@ -273,7 +272,7 @@ pub async fn deal_with_dead_letters(
     Ok(reached.into_iter().map(answer).collect())
 }
 
-/// Deletes a final execution.
+/// Deletes a finished execution.
 pub async fn delete_execution(
     api: &Arc<Api>,
     call: &Call,

@@ -1,4 +1,4 @@
-//! What an operator does to leases, and dry runs of what workers say.
+//! Revokes leases for operators, and handles dry runs of workers' reports.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use punctual_model::command::outcome::{Outcome, ReportResult};
 use punctual_model::command::{Command, Envelope};
 use punctual_validate::problem::Error;
 
-/// What a revocation came to.
+/// The result of revoking leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// Leases that were live and have ended.
+    /// The number of active leases that were ended.
     pub count: u32,
-    /// Log index of the last entry; 0: nothing was proposed.
+    /// Log index of the last entry written, or 0 if there was none.
     pub index: u64,
 }
 
-/// What a worker's report would be answered. The real one has a shorter way to the leader.
+/// Returns the results that a worker's report would get. Real reports take a faster path to the leader.
 pub async fn rehearse_reports(
     api: &Arc<Api>,
     call: &Call,
@@ -39,10 +39,10 @@ pub async fn rehearse_reports(
     }
 }
 
-/// Takes leases away, each as a lease loss of its execution. Those that are not live are passed over.
+/// Revokes leases. Each counts as a lost lease for its execution. Leases that have already ended are skipped.
 ///
 /// # Errors
-/// Any; some of the leases may have ended then.
+/// Any write error. Some of the leases may have been revoked by then.
 pub async fn revoke_leases(
     api: &Arc<Api>,
     call: &Call,

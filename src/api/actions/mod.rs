@@ -1,10 +1,11 @@
-//! Actions: what people and programs can make happen.
+//! Implements the API's writes, called actions. An action runs on the leader: it validates a request, reads the state,
+//! builds a command, submits it to the log and returns the outcome.
 //!
-//! Purpose: validate, read, plan, make one command, carry it into the log, and turn its outcome into an answer. They
-//! run on the leader. Callers: handlers (and the console, later). Invariants:
-//! 1. A command names what its action read, so that apply can compare and swap; on a miss the action plans again, at
-//!    most [`ROUNDS`] times.
-//! 2. A dry run is the same write on a copy of the state: [`Api::carry`] knows where a command belongs, actions do not.
+//! Invariants:
+//! 1. A command names the state that its action read, so that the state machine can compare and swap. On a mismatch the
+//!    action plans again, at most [`ROUNDS`] times.
+//! 2. A dry run is the same write on a copy of the state. [`Api::submit`] chooses between the log and the copy, so
+//!    actions do not have to.
 
 pub mod admin;
 pub mod batches;
@@ -31,21 +32,21 @@ use punctual_state::reader::Reader;
 use punctual_state::replica::BatchAnswer;
 use punctual_validate::problem::{Code, Error};
 
-/// How often an action plans before it gives up.
+/// Maximum number of times that an action plans its command when concurrent writes keep changing the state.
 pub const ROUNDS: usize = 4;
 
-/// Why, and under which key; the same for every command of a request.
+/// The audit reason and idempotency key that a request's commands carry.
 #[derive(Clone, Debug)]
 pub struct Purpose {
     pub reason: Option<String>,
-    /// Makes a repeat answer the first outcome.
+    /// The idempotency key, which makes a retry return the first outcome.
     pub key: Option<Idempotency>,
-    /// Keeps a repeat away while this request is carried out.
+    /// Rejects retries with the same key while this request is in progress.
     keyed: Option<Arc<Keyed>>,
 }
 
 impl Purpose {
-    /// Of a request that may be repeated without a key.
+    /// A context without an idempotency key, for a request that is safe to repeat.
     #[must_use]
     pub const fn unkeyed(reason: Option<String>) -> Self {
         Self {
@@ -55,13 +56,13 @@ impl Purpose {
         }
     }
 
-    /// For item `index` of a batch.
+    /// The context for item `index` of a batch request, with a key derived from the request's key.
     #[must_use]
     pub fn item(&self, index: usize) -> Self {
         self.with_key(self.keyed.as_ref().and_then(|keyed| keyed.item(index)))
     }
 
-    /// For an item of a batch that has its own key.
+    /// The context for a batch item that has its own idempotency key.
     #[must_use]
     pub fn with_key(&self, key: Option<Idempotency>) -> Self {
         Self {
@@ -71,22 +72,22 @@ impl Purpose {
     }
 }
 
-/// A carried out command.
+/// The result of a command that the state machine accepted.
 #[derive(Clone, Debug)]
 pub struct Done {
-    /// Log index of its entry.
+    /// Log index of the command's entry.
     pub index: u64,
-    /// What it did; never a refusal, never a replay.
+    /// The command's outcome. Never `Refused` or `Replayed`.
     pub outcome: Outcome,
-    /// It was carried out earlier, under the same idempotency key.
+    /// Whether this is the stored outcome of an earlier request with the same idempotency key.
     pub is_replayed: bool,
 }
 
 impl Done {
-    /// From an answer.
+    /// Converts the state machine's response, unwrapping a replayed outcome.
     ///
     /// # Errors
-    /// The refusal.
+    /// The reason why the command was rejected.
     pub fn of(answer: Answer) -> Result<Self, Refusal> {
         let (outcome, is_replayed) = match answer.outcome {
             Outcome::Replayed(inner) => (*inner, true),
@@ -103,7 +104,7 @@ impl Done {
     }
 }
 
-/// An answer of a kind that the command cannot have.
+/// An internal error for an outcome that the command should never produce.
 #[must_use]
 pub fn unexpected(outcome: &Outcome) -> Error {
     Error::new(
@@ -113,10 +114,10 @@ pub fn unexpected(outcome: &Outcome) -> Error {
 }
 
 impl Api {
-    /// Why a request writes, and under which key. `of_body`: the reason in its body.
+    /// Reads a request's audit reason and idempotency key. `of_body` is the reason given in the body, if any.
     ///
     /// # Errors
-    /// As [`Api::keyed`] and [`Call::reason`].
+    /// The errors of [`Api::reserve_key`] and [`Call::reason`].
     pub fn purpose(&self, call: &Call, of_body: Option<String>) -> Result<Purpose, Error> {
         let keyed = self.keyed(call)?;
         Ok(Purpose {
@@ -126,7 +127,7 @@ impl Api {
         })
     }
 
-    /// A command with everything that goes with it.
+    /// Wraps a command with its caller, audit reason, request id and idempotency key.
     #[must_use]
     pub fn envelope(&self, call: &Call, purpose: &Purpose, command: Command) -> Envelope {
         Envelope {
@@ -139,7 +140,7 @@ impl Api {
         }
     }
 
-    /// The state that a call speaks of: that of this node, or the copy of a dry run.
+    /// The state that a request reads: this node's state, or the temporary copy in a dry run.
     #[must_use]
     pub fn state<'a>(&'a self, call: &'a Call) -> Reader<'a> {
         match &call.rehearsal {
@@ -148,10 +149,11 @@ impl Api {
         }
     }
 
-    /// Carries commands into the log, or applies them to the copy of a dry run. Answers by position.
+    /// Submits commands to the log, or applies them to the dry run's copy of the state. Returns one result per command,
+    /// in order.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// If the commands could not be submitted, or their outcome is unknown.
     pub async fn carry_all(
         self: &Arc<Self>,
         call: &Call,
@@ -183,10 +185,10 @@ impl Api {
         Ok(answers.into_iter().map(Done::of).collect())
     }
 
-    /// Carries one command.
+    /// Submits one command. Returns `Ok(Err(_))` if the state machine rejected it.
     ///
     /// # Errors
-    /// `Err(Error)` when there is no answer; `Ok(Err(Refusal))` when apply refused.
+    /// If the command could not be submitted, or its outcome is unknown.
     pub async fn carry(
         self: &Arc<Self>,
         call: &Call,
@@ -196,7 +198,7 @@ impl Api {
         let envelope = self.envelope(call, purpose, forced(call, command)?);
         let answer = self.carry_all(call, vec![envelope]).await?.pop();
         if let Some(Err(Refusal::IdempotencyConflict)) = answer {
-            // Apply only says that there is one. What is stored tells more, under the tenant or under none.
+            // The stored record gives a more detailed conflict error. It is stored under the tenant or under no tenant.
             self.recall(purpose.key, call.part("tenant"))?;
             self.recall(purpose.key, "")?;
         }
@@ -208,7 +210,7 @@ impl Api {
         })
     }
 
-    /// Carries one command; a refusal is an error.
+    /// Submits one command, and returns a rejection as an error.
     pub async fn carry_or_refuse(
         self: &Arc<Self>,
         call: &Call,
@@ -219,7 +221,7 @@ impl Api {
     }
 }
 
-/// `command`, past the guard of managed objects if the call says `force`.
+/// If the request has the parameter `force`, wraps `command` so that it may change an object that a manifest manages.
 pub fn forced(call: &Call, command: Command) -> Result<Command, Error> {
     if !call.flag("force")? {
         return Ok(command);

@@ -1,4 +1,4 @@
-//! Actions on operations.
+//! Starts, pauses, resumes and aborts bulk operations.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use punctual_model::command::operations::{CreateOperation, Steer, SteerOperation
 use punctual_model::operation::OperationSpec;
 use punctual_validate::problem::Error;
 
-/// Begins an operation on what was counted.
+/// Starts a bulk operation. `found` is the number of items that match its filter.
 pub async fn begin_operation(
     api: &Arc<Api>,
     call: &Call,

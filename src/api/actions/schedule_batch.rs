@@ -1,4 +1,4 @@
-//! Many schedules at once, each as a `PUT` of its own.
+//! Creates or replaces many schedules in one request. Each item behaves like a separate `PUT`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,25 +18,24 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
-/// Schedules that are replaced at the same time; each of them may wait for what is due of it.
+/// Maximum number of schedules replaced concurrently. Each may have to wait for its due occurrences to fire.
 const REPLACED_AT_ONCE: usize = 32;
 
-/// What a batch shares.
+/// The data that all items of a batch request share.
 pub struct Batch<'a> {
-    /// The request.
     pub call: &'a Call,
-    /// Owner of all of them.
     pub tenant: TenantId,
-    /// Why, and the key of the batch.
+    /// The request's audit reason and idempotency key.
     pub purpose: &'a Purpose,
 }
 
 type ItemResult = Result<(Written, Revision), Error>;
 
-/// Creates or replaces schedules. Answers by position. New ones travel together; others one by one.
+/// Creates or replaces schedules, and returns one result per item, in order. New schedules are submitted together, and
+/// existing ones individually.
 ///
 /// # Errors
-/// Only when the batch as a whole cannot be carried out; whatever is wrong with an item is in its result.
+/// Only if the whole request fails. An item's error is in its result.
 pub async fn put_schedules(
     api: &Arc<Api>,
     batch: &Batch<'_>,
@@ -58,7 +57,7 @@ pub async fn put_schedules(
                 continue;
             }
         };
-        // The second of one name must see what the first one did.
+        // If a name occurs twice, the second item must see the first item's change.
         let is_first = names.insert(put.id.clone());
         let read = schedules::present(api, batch.call, &put.tenant, &put.id)?;
         if !is_first || read.1.is_some() {
@@ -123,7 +122,7 @@ fn put_of_item(
     })
 }
 
-/// Creates new schedules together; answers those that somebody else created meanwhile.
+/// Creates new schedules together. Returns the items whose schedule another request created in the meantime.
 async fn create_together(
     api: &Arc<Api>,
     call: &Call,

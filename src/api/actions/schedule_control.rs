@@ -1,4 +1,4 @@
-//! What is done to a schedule that is there: delete, pause, resume, trigger.
+//! Deletes, pauses, resumes and triggers existing schedules.
 
 use std::sync::Arc;
 
@@ -21,7 +21,6 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// Deletes a schedule.
 pub async fn delete_schedule(
     api: &Arc<Api>,
     call: &Call,
@@ -48,7 +47,6 @@ pub async fn delete_schedule(
     stop_schedule(api, call, target, purpose, || Ok(delete())).await
 }
 
-/// Pauses a schedule.
 pub async fn pause_schedule(
     api: &Arc<Api>,
     call: &Call,
@@ -73,7 +71,7 @@ pub async fn pause_schedule(
     stop_schedule(api, call, target, purpose, pause).await
 }
 
-/// Carries a command that ends the firing of a schedule, after what is due was decided.
+/// Submits a command that stops a schedule from firing, after its due occurrences have been fired or skipped.
 async fn stop_schedule(
     api: &Arc<Api>,
     call: &Call,
@@ -94,7 +92,6 @@ async fn stop_schedule(
     api.carry_or_refuse(call, purpose, command).await
 }
 
-/// Lets a schedule go on.
 pub async fn resume_schedule(
     api: &Arc<Api>,
     call: &Call,
@@ -140,7 +137,7 @@ pub async fn resume_schedule(
     Err(Refusal::Superseded.into())
 }
 
-/// Fires a schedule by hand.
+/// Starts a manual run of a schedule.
 pub async fn trigger_schedule(
     api: &Arc<Api>,
     call: &Call,

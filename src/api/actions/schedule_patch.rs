@@ -1,4 +1,4 @@
-//! What a merge patch makes of a schedule.
+//! Applies a JSON merge patch to a schedule.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::http_call::KIND;
 use punctual_wire::{self as wire, v1};
 
-/// Members of a schedule that are objects with fixed fields. (Labels and the like hold the caller's own names.)
+/// The fields of a schedule that are objects with fixed keys, unlike maps such as `labels`.
 const OBJECTS: &[&str] = &[
     "rule",
     "http",
@@ -19,27 +19,28 @@ const OBJECTS: &[&str] = &[
     "timeouts",
 ];
 
-/// A JSON merge patch (RFC 7396) of what `GET` answers.
+/// A JSON merge patch (RFC 7396) for a schedule as `GET` returns it.
 #[derive(Clone, Debug)]
 pub struct Patch {
-    /// As sent.
+    /// The request body.
     pub text: Bytes,
-    /// A payload in it takes the place of the old one instead of being merged.
+    /// Whether a payload in the patch replaces the old payload instead of being merged with it.
     pub replaces_payload: bool,
 }
 
 impl Patch {
-    /// The revision that it names.
+    /// The patch's `revision` field, if any.
     #[must_use]
     pub fn revision(&self) -> Option<String> {
-        // What is no text is refused where the whole is read.
+        // A revision that is not a string is rejected later, when the merged schedule is parsed.
         body::member(&self.text, "revision").and_then(|text| serde_json::from_str(&text).ok())
     }
 
-    /// The definition that `schedule` becomes.
+    /// Returns `schedule` with the patch applied.
     ///
     /// # Errors
-    /// `malformed_json`; `invalid_request` with places in the merged document, which has the patch's own.
+    /// `malformed_json`, or `invalid_request` with JSON pointers into the merged document, which includes the patch's
+    /// fields.
     pub fn onto(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
         let base = serde_json::to_vec(schedule).map_err(|e| {
             let detail =
@@ -49,7 +50,7 @@ impl Patch {
         let merged = body::merge_patch(&base, &self.text)?;
         body::read::<v1::Schedule>(&body::removals(&self.text, OBJECTS))?;
         let mut body: v1::Schedule = body::read(&merged)?;
-        // What a patch leaves out stays, so that of a basic view is whole enough.
+        // A patch keeps the fields that it omits, so it may come from the basic view, which omits payloads.
         body.view = None;
         let payload = body::member(&self.text, "payload").filter(|_| self.replaces_payload);
         if let Some(text) = payload {
@@ -58,13 +59,14 @@ impl Patch {
         Ok(body)
     }
 
-    /// Like [`Patch::onto`], for a token that may not read payloads. It must not get them delivered to a URL of its choice.
+    /// Like [`SchedulePatch::apply_to`], for a token that may not read payloads. Rejects a patch that would send hidden
+    /// data to a URL that the caller chose.
     ///
     /// # Errors
-    /// `forbidden`, and those of [`Patch::onto`].
+    /// `forbidden`, and the errors of [`SchedulePatch::apply_to`].
     pub fn onto_hidden(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
         let merged = self.onto(schedule).map_err(without_payload_text)?;
-        // What the patch says by itself. Whatever else is in `merged` comes from hidden text.
+        // Also patch a copy without the hidden fields. Any difference from `merged` comes from hidden data.
         let mut visible = schedule.clone();
         (visible.payload, visible.http, visible.notify) = (None, None, None);
         let own = self.onto(&visible)?;

@@ -1,4 +1,4 @@
-//! Actions on schedules.
+//! Creates and replaces schedules: validates a definition, plans its next occurrence and submits the command.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,44 +32,40 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// Where counting of dropped occurrences stops.
+/// Maximum number of dropped occurrences that are counted.
 const DROPPED_COUNT_MAX: u64 = 1_000_000;
 
-/// What a caller wants a schedule to be.
+/// A request to create or replace a schedule.
 #[derive(Clone)]
 pub struct Put {
     pub tenant: TenantId,
-    /// Name.
     pub id: ScheduleId,
-    /// Definition.
     pub body: Body,
-    /// What must hold.
+    /// The precondition on the stored schedule.
     pub expect: Expect,
-    /// `expect` is the revision that came inside the definition. It only keeps others' changes from being undone, so it
-    /// does not matter where nothing exists (a copy from another cluster) or nothing changes.
+    /// Whether `expect` comes from the body's `revision`. That revision only prevents lost updates, so it is ignored if
+    /// nothing changes, or if the schedule does not exist (as when copying from another cluster).
     pub of_body: bool,
     /// Occurrences already due are dropped instead of run.
     pub drops_pending: bool,
-    /// Why, under which key.
+    /// The audit reason and idempotency key.
     pub purpose: Purpose,
     /// The names of all schedules in the request, which may be parents before they exist. `None`: any parent may be missing,
     /// because a plan has checked them.
     pub together: Option<Arc<BTreeSet<String>>>,
 }
 
-/// Where a definition comes from.
+/// The new definition of a schedule, either complete or as a patch.
 #[derive(Clone)]
 pub enum Body {
-    /// It is whole, as sent.
     Whole(Box<v1::Schedule>),
-    /// It is what the present one becomes.
     Patched(Patch),
 }
 
-/// A schedule as the action read it.
+/// A stored schedule with its status, or `None` if it does not exist.
 type Present = Option<(Schedule, ScheduleStatus)>;
 
-/// Waits for the turn of a schedule.
+/// Locks a schedule against other API writes.
 pub(super) async fn hold_schedule(api: &Api, tenant: &TenantId, id: &ScheduleId) -> Held {
     api.locks.hold(format!("schedule {tenant}/{id}")).await
 }
@@ -85,13 +81,13 @@ pub(super) fn present(
     Ok((no, reader.schedule(no, id)?))
 }
 
-/// Whether something is due that must be decided before the schedule changes. Nobody decides anything on the copy of a
-/// dry run: there it stays due, and what is planned begins after it all the same.
+/// Whether a due occurrence must be fired or skipped before the schedule changes. Always `false` in a dry run, where
+/// nothing fires; the new plan still starts after that occurrence.
 pub fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
 }
 
-/// Creates or replaces a schedule, after what is due of the present one was decided.
+/// Creates or replaces a schedule. Due occurrences of the old definition are fired or skipped first.
 pub async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done, Error> {
     let _turn = hold_schedule(api, &put.tenant, &put.id).await;
     if let Some(answer) = api.recall(put.purpose.key, put.tenant.as_str())? {
@@ -112,12 +108,12 @@ pub async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done,
     Err(Refusal::Superseded.into())
 }
 
-/// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
+/// Validates a schedule and builds its command. Returns `None` if a due occurrence must be fired or skipped first.
 pub fn plan_put(api: &Api, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
     plan_over(api, call, put, present(api, call, &put.tenant, &put.id)?)
 }
 
-/// The same over what was read already.
+/// Like [`plan_put`], for a caller that has already read the stored schedule.
 pub(super) fn plan_over(
     api: &Api,
     call: &Call,
@@ -302,7 +298,7 @@ fn planned(
     })
 }
 
-/// The record of undecided occurrences that `pending=drop` gives up.
+/// The skip record for the due occurrences that `pending=drop` discards.
 fn dropped_record(
     api: &Api,
     call: &Call,
@@ -333,8 +329,8 @@ fn dropped_record(
     }))
 }
 
-/// The times that passed while the schedule that gives a chain its times was paused, if an edit takes a child out of that
-/// chain. That schedule reports them only when it resumes, which the child would no longer hear.
+/// The skip record for a child that an edit removes from a chain whose root schedule is paused. It covers the times
+/// missed in the pause. The root reports those only when it resumes, which is too late for this child.
 fn paused_upstream(
     api: &Api,
     call: &Call,
@@ -368,7 +364,7 @@ fn paused_upstream(
     }))
 }
 
-/// Whether an edit leaves the rule alone, so that what is planned (or was missed in a pause) stays as it is.
+/// Whether an edit keeps the rule, so that the planned occurrence and any occurrences missed in a pause stay unchanged.
 fn goes_on(
     former: &Schedule,
     status: &ScheduleStatus,
@@ -384,9 +380,9 @@ fn goes_on(
     is_ahead && former.spec.rule == definition.spec.rule
 }
 
-/// A rule without a future is refused at create and update.
+/// Rejects a rule that would never fire.
 fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<(), Error> {
-    // A rule that counts from ends has no next occurrence while something is open.
+    // An `after_end` rule has no next occurrence while an execution is open.
     let compiled = &definition.compiled;
     let waits = compiled.after_end().is_some() && compiled.next(now).is_some();
     if plan.next.is_some() || waits || definition.spec.rule.parents().is_some() {
@@ -416,7 +412,7 @@ pub(super) fn in_the_past(pointer: &str, at: Timestamp, now: Timestamp) -> Error
     }
 }
 
-/// The next occurrences from a planned one on; of a rule that counts from ends only that one.
+/// Lists up to `count` occurrences, starting with `next`. For an `after_end` rule, only `next` is known.
 #[must_use]
 pub fn upcoming(
     mut next: Option<Planned>,

@@ -1,4 +1,4 @@
-//! Conditions, parameters and trace contexts of a call.
+//! Tests the parsing of a request's preconditions, parameters and trace context.
 
 use super::*;
 use punctual_validate::query::parse_query;

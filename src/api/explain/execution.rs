@@ -1,4 +1,4 @@
-//! What one execution waits for.
+//! Explains why one execution is waiting.
 
 use super::workers::{Crew, Wanted};
 use super::{BLOCKERS_SHOWN, Sight, first_shut, named, open, shut, shut_until};
@@ -19,7 +19,7 @@ use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
 impl Sight<'_> {
-    /// Everything between an open execution without a lease and its next lease.
+    /// All conditions that a waiting execution must meet to get its next lease.
     fn gates_of(&self, execution: &Execution) -> Result<Vec<wire::ExplainedGate>, Fault> {
         let mut gates = vec![self.due(execution), backoff(execution, self.now)];
         gates.push(match execution.buffered {
@@ -44,7 +44,7 @@ impl Sight<'_> {
         Ok(gates)
     }
 
-    /// The gate `worker` while it is kept for those that it prefers.
+    /// The unmet `worker` condition while the execution is reserved for workers with its preferred labels.
     fn kept(&self, execution: &Execution) -> Option<wire::ExplainedGate> {
         let prefers = execution.template.prefers.as_ref()?;
         let until = execution.line_at?.plus(prefers.wait);
@@ -55,7 +55,7 @@ impl Sight<'_> {
         (self.now < until).then(|| shut_until("worker", detail, until))
     }
 
-    /// Says so if work of a higher priority is ready beside it.
+    /// Returns a note if the same tenant has ready jobs of a higher priority in the execution's queue.
     fn outranked(&self, execution: &Execution) -> Result<Option<String>, Fault> {
         let top = self
             .reader
@@ -90,7 +90,7 @@ impl Sight<'_> {
         shut_until("due", detail, next)
     }
 
-    /// The gate of a buffered execution: the others of its schedule.
+    /// The `overlap` condition of an execution that waits for earlier runs of its schedule.
     fn behind(&self, execution: &Execution) -> Result<wire::ExplainedGate, Fault> {
         let occurrence = execution.occurrence.as_ref();
         let schedule = match occurrence {
@@ -152,7 +152,7 @@ impl Sight<'_> {
         }
     }
 
-    /// One of several executions, with what holds it back.
+    /// Describes an execution and its first unmet condition, for the `waiting` list of an explanation.
     pub(super) fn waiting(
         &self,
         tenant: &TenantId,
@@ -178,7 +178,7 @@ impl Sight<'_> {
     }
 }
 
-/// The gate of the executions that it runs after.
+/// The `after` condition: whether the execution's dependencies have ended as required.
 fn after(execution: &Execution) -> wire::ExplainedGate {
     let Some(awaited) = &execution.awaited else {
         return open("after");
@@ -227,7 +227,7 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
     }
 }
 
-/// The state of an execution, and of one that waits all gates on its way.
+/// Explains an execution's state. For a waiting execution, lists every condition that it must meet to run.
 pub fn explain_execution(
     api: &Api,
     rights: &Rights,
@@ -268,8 +268,8 @@ pub fn explain_execution(
     Ok(sight.answer((state, since), gates, otherwise))
 }
 
-/// What an open execution waits for, in a few words for lists; `None` for one that runs or is final. Any node knows this: it does
-/// not know whether a worker comes.
+/// A short reason why an execution waits, for lists. Returns `None` if it is running or finished. Any node can compute
+/// this, because it does not check which workers are connected.
 pub fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Option<String> {
     let Found::Open(execution, None) = found else {
         return None;

@@ -14,9 +14,9 @@ use punctual_state::reader::lists::{Listing, Size};
 use punctual_validate::convert::batch::blocked;
 use punctual_wire as wire;
 
-/// A schedule's newest runs that an explanation looks at.
+/// Maximum number of a schedule's latest runs that an explanation reads.
 const JOINS_READ: usize = 50;
-/// A schedule's newest outcomes among which skips are counted.
+/// Maximum number of a schedule's latest outcomes that are read to count skips.
 const OUTCOMES_READ: usize = 100;
 
 fn run_name(run: &ChainRun) -> String {
@@ -26,7 +26,7 @@ fn run_name(run: &ChainRun) -> String {
     }
 }
 
-/// The gate `parents` while `join` waits.
+/// The `parents` condition of a chained run: the parents that it still waits for.
 fn awaiting(join: &Join) -> wire::ExplainedGate {
     let (mut parents, mut blockers) = (Vec::new(), Vec::new());
     for (parent, state) in join.awaited() {
@@ -80,8 +80,8 @@ fn replay_note(join: &Join) -> Option<String> {
     ))
 }
 
-/// Notes on a chained schedule that does not run: its latest skips, and parents whose times never meet. The caller must not
-/// hold the state.
+/// Notes on why a chained schedule does not run: its latest skips, and parents whose times never match. Must not be
+/// called with the state lock held.
 pub(super) fn chain_notes(
     api: &Api,
     rights: &Rights,
@@ -111,7 +111,7 @@ pub(super) fn chain_notes(
 }
 
 impl Sight<'_> {
-    /// The gate `parents` of a chained schedule; `None` for other schedules. Adds notes about its parents.
+    /// The `parents` condition of a chained schedule, or `None` for other schedules. Also adds notes about the parents.
     pub(super) fn parents_gate(
         &mut self,
         row: &Schedule,
@@ -150,7 +150,7 @@ impl Sight<'_> {
         }))
     }
 
-    /// The gate `hosts` of an execution that stands for a run on every host.
+    /// The `hosts` condition of the placeholder execution for a run on every host.
     pub(super) fn hosts_gate(&self, run: &Execution) -> Result<wire::ExplainedGate, Fault> {
         let Some(batch) = self.reader.batch(run.tenant, &run.id)? else {
             return Ok(open("hosts"));

@@ -1,4 +1,4 @@
-//! What the ready work of a queue waits for, by what it needs.
+//! Explains why a queue's ready executions are waiting, grouped by their requirements.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use punctual_state::gates::{Gate, Subject};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// Why work of a queue runs or does not.
+/// Explains whether a queue's jobs can run, and if not, why.
 pub fn explain_queue(
     api: &Api,
     rights: &Rights,
@@ -70,7 +70,7 @@ pub fn explain_queue(
     Ok(explanation)
 }
 
-/// Says that dead letters were deleted without anybody asking for it.
+/// Returns a note if the queue's dead letters were deleted automatically.
 fn removed_note(state: DeadLetterState) -> Option<String> {
     let at = wire::Instant::from(state.last_removed_at?);
     let DeadLetterState {
@@ -81,7 +81,7 @@ fn removed_note(state: DeadLetterState) -> Option<String> {
     ))
 }
 
-/// What work of one tenant may need: the same gates hold all that need the same.
+/// The properties that decide whether a job can run. Jobs with equal requirements wait for the same conditions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Need {
     tenant: TenantNo,
@@ -90,7 +90,7 @@ struct Need {
     key: Option<String>,
 }
 
-/// Some work that needs the same.
+/// A summary of the waiting jobs that have the same requirements.
 #[derive(Clone, Copy, Debug)]
 struct Group {
     since: Timestamp,
@@ -105,7 +105,7 @@ struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// Ready work of the tenants that are reached, by what it needs, largest first.
+    /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
     fn groups(&self) -> Result<Vec<wire::WaitingWork>, Fault> {
         let reader = &self.sight.reader;
         let lines = reader.lines_of(self.queue);
@@ -137,7 +137,8 @@ impl Lines<'_> {
         Ok(shown.chain(unseen).collect())
     }
 
-    /// Adds the head of a tenant's line, which has `ready` rows; looks at `most` of them.
+    /// Adds a tenant's first `most` ready jobs to `groups`. `ready` is the tenant's total number of ready jobs in this
+    /// queue.
     fn ready(
         &self,
         tenant: TenantNo,
@@ -158,8 +159,8 @@ impl Lines<'_> {
         Ok(())
     }
 
-    /// Adds what is parked at concurrency keys of a tenant, `parked` of this queue. Other queues use them too. `false`: none of
-    /// this one was found among the first `most`.
+    /// Adds a tenant's jobs that wait for concurrency keys to `groups`. This queue has `parked` such jobs, but other
+    /// queues share the keys. Returns `false` if none of the first `most` waiting jobs belongs to this queue.
     fn parked(
         &self,
         tenant: TenantNo,
@@ -195,7 +196,7 @@ impl Lines<'_> {
         Ok(is_found)
     }
 
-    /// Work that is parked behind so much of other queues that nobody looked for its keys.
+    /// Describes jobs whose concurrency keys were not found, because too many jobs of other queues wait ahead of them.
     fn somewhere(&self, tenant: TenantNo, count: u64) -> wire::WaitingWork {
         let detail = "these executions wait for concurrency keys that have no free slot; other queues use the same keys";
         wire::WaitingWork {

@@ -1,4 +1,4 @@
-//! What the next occurrence of a schedule waits for, and what it will meet.
+//! Explains why a schedule's next occurrence is waiting, and whether it would run or be skipped.
 
 use super::groups::chain_notes;
 use super::{BLOCKERS_SHOWN, Sight, open, shut, shut_by, shut_until};
@@ -14,11 +14,12 @@ use punctual_state::{overlap, quotas};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// Open executions that an answer looks at.
+/// Maximum number of open executions that an explanation lists.
 const OPEN_SHOWN: usize = 10;
 
 impl Sight<'_> {
-    /// The gates between a schedule and its next execution. Those behind `due` are judged as things stand now.
+    /// The conditions for a schedule's next execution. Those after `due` are checked against the current state, which
+    /// may change by then.
     fn gates_of_schedule(
         &self,
         schedule: &Schedule,
@@ -41,7 +42,7 @@ impl Sight<'_> {
             tenant: Some(schedule.tenant),
             ..Subject::default()
         };
-        // What is due during these pauses is skipped, not kept.
+        // Occurrences that become due during these pauses are skipped, not delayed.
         let pauses = [Gate::ClusterPause, Gate::TenantPause];
         gates.extend(self.looked_at(&pauses, subject));
         gates.push(parents.unwrap_or_else(|| due_gate(status, self.now.shown())));
@@ -129,7 +130,7 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
     }
 }
 
-/// The last nominal times that did not run, if nothing has run since.
+/// Describes the most recently skipped scheduled times, if nothing has run since.
 fn last_skip(status: &ScheduleStatus) -> Option<String> {
     let record = &status.last_skip.as_ref()?.record;
     let reason = record.word();

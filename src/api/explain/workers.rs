@@ -1,4 +1,4 @@
-//! Whether a worker takes the work: what those that the leader has seen ask for.
+//! Explains whether any worker can run a job, based on the claims that the leader has seen.
 
 use super::{Sight, open, shut};
 use punctual_base::ids::{Kind, QueueId, TenantNo};
@@ -7,17 +7,17 @@ use punctual_leader::WorkerSeen;
 use punctual_model::execution::Labels;
 use punctual_wire as wire;
 
-/// A worker that holds nothing and has not called for so long is gone.
+/// A worker without leases counts as gone after this long without a request.
 const GONE: Millis = Millis::minutes(1);
-/// Names listed in a sentence.
+/// Maximum number of names listed in one message.
 const NAMED_MAX: usize = 5;
 
-/// Work that looks for a worker.
+/// The properties of a job that a worker must match.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted<'a> {
     pub(super) tenant: TenantNo,
     pub(super) kind: &'a Kind,
-    /// Labels that it requires.
+    /// The worker labels that the job requires.
     pub(super) requires: &'a Labels,
 }
 
@@ -25,11 +25,11 @@ pub(super) struct Wanted<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Crew<'a> {
     queue: &'a QueueId,
-    /// Those that have asked for its work and are still there.
+    /// The active workers that have asked for this queue's jobs.
     present: Vec<&'a WorkerSeen>,
-    /// When the leader began to see workers, if that is too short ago to miss any.
+    /// When the leader was elected, if that was so recent that it may not have seen all workers yet.
     watched_from: Option<Timestamp>,
-    /// Whether the caller may know what work of others is called.
+    /// Whether the caller may see the kinds of other tenants' jobs.
     names_kinds: bool,
 }
 
@@ -52,9 +52,9 @@ impl<'a> Crew<'a> {
         }
     }
 
-    /// The gate `worker` for the queue as a whole.
+    /// The `worker` condition for the whole queue.
     pub(super) fn gate(&self) -> wire::ExplainedGate {
-        // Who asks every queue for some kinds, as the nodes do for HTTP calls, is nobody's worker in particular.
+        // Ignore workers that poll all queues for specific kinds, such as the built-in HTTP workers.
         let comes_for_it = |w: &&WorkerSeen| !w.queues.is_empty() || w.takes.kinds.is_none();
         if self.present.iter().any(comes_for_it) {
             return open("worker");
@@ -68,7 +68,7 @@ impl<'a> Crew<'a> {
         shut("worker", detail)
     }
 
-    /// The gate `worker` for some work.
+    /// The `worker` condition for one job.
     pub(super) fn gate_of(&self, wanted: &Wanted<'_>) -> wire::ExplainedGate {
         let takes_kind = |w: &&WorkerSeen| w.takes.admits(wanted.kind, &Labels::new());
         let is_own = |w: &&WorkerSeen| !w.queues.is_empty();
@@ -81,7 +81,7 @@ impl<'a> Crew<'a> {
         }
     }
 
-    /// Why no worker takes it now.
+    /// The reason why no worker can claim the job now, or `None` if one can.
     fn missing(&self, wanted: &Wanted<'_>) -> Option<String> {
         let (queue, kind) = (self.queue, wanted.kind);
         let mut takers = self.present.clone();
@@ -133,7 +133,7 @@ impl<'a> Crew<'a> {
         })
     }
 
-    /// What the workers take.
+    /// Lists the kinds that the workers accept, for a message.
     fn kinds(&self) -> String {
         let kinds = self.present.iter().filter_map(|w| w.takes.kinds.as_ref());
         let kinds: std::collections::BTreeSet<&str> = kinds.flatten().map(Kind::as_str).collect();

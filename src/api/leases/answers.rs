@@ -1,4 +1,4 @@
-//! What a worker is answered: leases, and what became of its reports.
+//! Builds the responses to workers: granted leases and the results of reports.
 
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
@@ -10,7 +10,7 @@ use punctual_state::resident::Resident;
 use punctual_wire::http_call::DELIVERY_ID_LABEL;
 use punctual_wire::{self as wire, Json, v1};
 
-/// The answer to a claim.
+/// Builds the response to a claim.
 #[must_use]
 pub fn claimed_out(
     claimed: &Claimed,
@@ -94,21 +94,21 @@ fn lease_out(
     .into()
 }
 
-/// Name of a tenant; its number for one that is gone.
+/// A tenant's name, or its number if the tenant no longer exists.
 #[must_use]
 pub fn tenant_name(resident: &Resident, no: TenantNo) -> String {
     let row = resident.tenants.get(&no);
     row.map_or_else(|| no.0.to_string(), |t| t.id.to_string())
 }
 
-/// Name of a queue; its number for one that is gone.
+/// A queue's name, or its number if the name is no longer stored.
 #[must_use]
 pub fn queue_name_of(resident: &Resident, no: QueueNo) -> String {
     let name = resident.queue_name(no);
     name.map_or_else(|| no.0.to_string(), ToString::to_string)
 }
 
-/// Answers to items, in request order.
+/// Converts the results of a report's items, in request order.
 #[must_use]
 pub fn results_out(items: &[LeaseRef], results: &[ReportResult]) -> Vec<wire::ReportResult> {
     let lost = ReportResult::LeaseLost {

@@ -1,4 +1,4 @@
-//! What workers send, right and wrong.
+//! Tests the validation of workers' requests.
 
 use super::*;
 use punctual_validate::problem::Error;

@@ -1,7 +1,8 @@
-//! The byte rates of logs, for each tenant and for the cluster. Only the leader uses them, and a new leader starts afresh.
+//! Limits the bytes of job output stored per second, for each tenant and for the cluster. Only the leader tracks usage,
+//! and a new leader starts from zero.
 //!
-//! Each rate is a debt: the time at which the bytes stored so far are paid for. Tenants in debt share the cluster's rate
-//! equally, so that several flooding tenants leave room for a quiet one.
+//! Usage is tracked as the time until which the bytes stored so far have used up the rate. Active tenants share the
+//! cluster's rate equally, so that several flooding tenants leave capacity for a quiet one.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,12 @@ use punctual_base::width::to_u64;
 use punctual_wire::limits::{LOG_CLUSTER_RATE, LOG_TENANT_RATE};
 
 const MICROS: u64 = 1_000_000;
-/// A tenant may store the output of this many microseconds at once, so that a job's whole log fits.
+/// The burst allowance, in microseconds at the tenant's rate. It is large enough for a job's whole log.
 const BURST: u64 = 4 * MICROS;
-/// How often tenants without debt are forgotten, in microseconds.
+/// Interval at which idle tenants are removed, in microseconds.
 const FORGET_EVERY: u64 = 100_000;
 
-/// How far a write may run into debt.
+/// The size class of a log write, which determines its burst allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Bulk,
@@ -27,11 +28,11 @@ pub(crate) enum Class {
 #[derive(Clone, Copy, Debug, Default)]
 struct Debt {
     paid_at: u64,
-    /// A tenant that got less than it wanted keeps its share until then. Otherwise the others could starve it.
+    /// A rate-limited tenant counts as active until this time. Otherwise the other tenants could starve it.
     waits_until: u64,
 }
 
-/// Times are microseconds on the monotonic clock.
+/// The rate limiter for job output. Times are microseconds on the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Rates {
     tenants: BTreeMap<TenantNo, Debt>,

@@ -1,7 +1,7 @@
-//! One reader of an execution's log: which attempts it wants, how far it is, and its wait for more.
+//! Reads an execution's log page by page, and waits for more output if asked.
 //!
-//! Invariants: a cursor names a lease and a byte, so it means the same on every node; the token is checked again for every
-//! page; a page never ends inside a character or a colour code.
+//! Invariants: a cursor names a lease and a byte offset, so it means the same on every node. The caller's token is
+//! checked again for every page. A page never ends inside a character or a colour code.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +20,12 @@ use punctual_state::reader::Found;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
-/// Pause between two looks at a log that has nothing new.
+/// Polling interval while a log has no new output.
 const LOOK_EVERY: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempts {
-    /// The latest one and all that follow it.
+    /// The latest attempt, and any that start later.
     Latest,
     All,
     Only(u32),
@@ -47,9 +47,9 @@ impl Cursor {
     }
 }
 
-/// What a log has after a cursor, up to the size of a page.
+/// Up to one page of raw log output, starting at a cursor.
 pub struct Part {
-    /// Each with the lease that it belongs to.
+    /// The output segments, each with the lease that wrote it.
     pub segments: Vec<(Span, Segment)>,
     more: bool,
     /// No lease can add to the selected attempts.
@@ -68,6 +68,8 @@ pub struct LogReader {
 }
 
 impl LogReader {
+    /// Opens the log that a request names, at the requested position.
+    ///
     /// # Errors
     /// `forbidden`, `invalid_parameter`, `tenant_not_found`, `execution_not_found`.
     pub fn open(api: Arc<Api>, call: Call) -> Result<Self, Error> {
@@ -197,7 +199,8 @@ impl LogReader {
         }
     }
 
-    /// The next bytes as the job wrote them; `None` after those that the log had when the reader was opened.
+    /// Returns the next bytes exactly as the job wrote them. Returns `None` at the position where the log ended when
+    /// the reader was opened.
     pub async fn raw(&mut self) -> Result<Option<Part>, Error> {
         if self.cursor >= self.end_at_start {
             return Ok(None);
@@ -214,7 +217,7 @@ impl LogReader {
     }
 }
 
-/// The logs that a reader may get, and whether none can be added or grow.
+/// Returns the logs of the selected attempts, and whether they are complete.
 fn select(found: &Found, attempts: Attempts) -> (Vec<Span>, bool) {
     let mut spans = spans(found);
     let mut is_complete = matches!(found, Found::Final(_));

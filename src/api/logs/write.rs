@@ -1,9 +1,11 @@
-//! Turns the output in a worker's request into compressed chunks, within the rates.
+//! Stores the job output in a worker's request as compressed chunks, within the rate limits.
 //!
-//! An append accepts a prefix, and the worker sends the rest again. A report is the last chance, so it always records the
-//! log's length, and readers see a marker for whatever was shed. Invariants:
-//! 1. Bulk output travels in the API lane, with at most [`IN_FLIGHT_BYTES`] under way.
-//! 2. Valid output never fails a report, and delays it by at most [`PATIENCE`].
+//! An append may accept only a prefix, and the worker sends the rest again. Output sent with a final report cannot be
+//! resent, so the log's full length is recorded, and readers see a marker for any dropped bytes.
+//!
+//! Invariants:
+//! 1. Bulk output has the priority of ordinary API commands, with at most [`IN_FLIGHT_BYTES`] in progress.
+//! 2. Valid output never fails a report, and delays it by at most [`STORE_TIMEOUT`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,21 +29,22 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// Uncompressed bytes of all requests that are proposed and not yet applied.
+/// Maximum uncompressed bytes of output, over all requests, that are submitted but not yet applied.
 pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
-/// Cost of the chunks in one command. It keeps the rows that trimming deletes below the limit of a command.
+/// Maximum total cost of the chunks in one command, in bytes. This keeps the rows deleted by log trimming within a
+/// command's limit.
 const COMMAND_BYTES: usize = 32 * 1024;
 /// A chunk counts at least this much against the rates and [`COMMAND_BYTES`].
 const CHUNK_COST_MIN: usize = 256;
-/// Output up to this size is [`Class::Small`].
+/// Output up to this size is [`WriteClass::Small`].
 const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A worker whose output was left over is told to wait one to two times this long, in milliseconds. Most of a flooding
-/// worker's request is parsed for nothing, so it must not come back soon. The spread keeps such workers out of step.
+/// A worker whose output was only partly stored is told to wait one to two times this long, in milliseconds. An early
+/// retry would waste parsing time on output that is rejected again. The random factor spreads out the workers.
 const RETRY_AFTER_MS: u64 = 1_000;
 
-/// A valid item of a request.
+/// A validated piece of job output from a request.
 pub struct Output {
     lease: LeaseRef,
     offset: u64,
@@ -57,7 +60,7 @@ impl Output {
         (self.lease.execution.as_str(), self.lease.fencing_token)
     }
 
-    /// The part after `stored`, with its offset.
+    /// The output after the log position `stored`, with its offset.
     fn after(&self, stored: u64) -> (u64, &[u8]) {
         let from = stored.clamp(self.offset, self.end());
         let rest = self.bytes.get(to_usize(from - self.offset)..);
@@ -108,19 +111,20 @@ pub fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
     all
 }
 
-/// The live lease that an item names.
+/// The active lease whose log receives a piece of output.
 #[derive(Clone, Copy)]
 struct Target {
     tenant: TenantNo,
-    /// The log already reaches this position.
+    /// The current end position of the stored log.
     stored: u64,
-    /// The queue's limit; 0 also if the cluster cannot store logs yet.
+    /// The queue's log size limit, or 0 if the cluster cannot store logs yet.
     max_bytes: u64,
     time_left: Duration,
 }
 
 impl Target {
-    /// A log is trimmed by whole chunks, so a small limit needs small ones.
+    /// Splits output into compressed chunks. A log is trimmed by whole chunks, so a small size limit needs small
+    /// chunks.
     fn chunks(self, offset: u64, bytes: &[u8]) -> impl Iterator<Item = LogChunk> {
         let size = to_usize(self.max_bytes / 8).clamp(1_024, CHUNK_BYTES_MAX);
         let parts = (offset..).step_by(size).zip(bytes.chunks(size));
@@ -142,7 +146,8 @@ fn cost(item: &ReportItem) -> usize {
     }
 }
 
-/// `None` for a lease that has ended, or that the caller cannot access. Apply checks each lease again.
+/// Finds the lease of each output. An entry is `None` if the lease has ended or the caller cannot access it. The state
+/// machine checks each lease again.
 fn log_targets(
     api: &Api,
     call: &Call,
@@ -173,7 +178,7 @@ fn log_targets(
     outputs.iter().map(target).collect()
 }
 
-/// How many of `len` bytes the rates allow.
+/// How many of `len` bytes the rate limits allow.
 fn log_allowance(api: &Api, target: Target, len: usize, class: Class) -> usize {
     if len == 0 {
         return 0;
@@ -234,7 +239,7 @@ pub async fn append_logs(
 ) -> Result<wire::AppendLogsResult, Error> {
     let mut targets = log_targets(api, call, worker, outputs);
     if targets.iter().any(Option::is_none) {
-        // A deposed leader must not call a lease lost that its successor has granted.
+        // Catch up first: a replaced leader must not report a lease as lost that its successor granted.
         api.consensus.read_barrier().await?;
         targets = log_targets(api, call, worker, outputs);
     }
@@ -243,7 +248,7 @@ pub async fn append_logs(
     let (mut items, mut owners, mut cut) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
         answer.results.push(first_result(output, target));
-        // After a cut, a later item would turn the bytes before it into a gap.
+        // Once an item is truncated, skip later items of the same log. Storing them would leave a gap.
         let is_open = |target: &Target| target.max_bytes > 0 && !cut.contains(&output.name());
         let Some(target) = target.filter(is_open) else {
             continue;
@@ -278,8 +283,8 @@ pub async fn append_logs(
     Ok(answer)
 }
 
-/// Stores the bulk of the output that came with reports. Returns the end of each log, which goes in front of the reports
-/// in their own log entry. So a short job needs no entry of its own.
+/// Stores most of the output that came with final reports, and returns the last chunks of each log. The caller puts
+/// those before the reports in the same Raft entry, so a short job's output needs no extra entry.
 pub async fn last_logs(
     api: &Api,
     call: &Call,

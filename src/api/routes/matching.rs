@@ -1,19 +1,18 @@
-//! From a method and a path to the row of the table.
+//! Finds the route for a request's method and path.
 //!
-//! Callers: `server`, before a body is read, and `dispatch`. Invariant: the first pattern that fits says what the path is;
-//! literal parts win over actions, actions over bare names. So `a:drain` is an action on `a`, and no worker's name (that one is
-//! written `a%3Adrain`).
+//! Invariant: the first matching pattern wins. Literal segments come before actions, and actions before plain names. So
+//! `a:drain` is the action `drain` on `a`; a worker with that name is written `a%3Adrain`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::routes::Route;
 use punctual_validate::query::percent_decode;
 
-/// One part of a pattern.
+/// One segment of a path pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Literal(&'static str),
-    /// Name, and the `:action` behind it.
+    /// A parameter name and its `:action` suffix, which may be empty.
     Named(&'static str, &'static str),
 }
 
@@ -22,7 +21,7 @@ impl Part {
         match self {
             Self::Literal(text) => text == segment,
             Self::Named(name, action) => segment.strip_suffix(action).is_some_and(|value| {
-                // A name that holds a colon could only be an unknown action; keys, kinds and workers may hold one.
+                // Only keys, kinds and workers may contain a colon. In any other name, it starts an unknown action.
                 !value.is_empty()
                     && (!value.contains(':') || matches!(name, "key" | "kind" | "worker"))
                     && (!value.contains('%') || percent_decode(value).is_some())
@@ -50,12 +49,12 @@ fn parts(pattern: &'static str) -> Vec<Part> {
     pattern.split('/').skip(1).map(part).collect()
 }
 
-/// The patterns that begin alike.
+/// A node in the prefix tree of path patterns.
 #[derive(Debug, Default)]
 struct Branch {
-    /// By rank.
+    /// Child nodes, in matching order.
     next: Vec<(Part, Branch)>,
-    /// Numbers of the rows whose pattern ends here, one a method.
+    /// Numbers of the routes whose pattern ends here, one per method.
     rows: Vec<usize>,
 }
 
@@ -82,17 +81,17 @@ impl Branch {
     }
 }
 
-/// What a path leads to.
+/// The result of matching a request against the route table.
 #[derive(Debug)]
 pub enum Matched<'a> {
-    /// A row, with the decoded parts of the path.
+    /// The matching route, with the decoded path parameters.
     Route(&'a Route, BTreeMap<&'static str, String>),
-    /// The path is known, with these methods.
+    /// The path exists, but supports only these methods.
     OtherMethods(BTreeSet<&'static str>),
     Nothing,
 }
 
-/// All rows, ready to match.
+/// The route table, indexed for matching.
 #[derive(Debug)]
 pub struct Routes {
     rows: Vec<(Vec<Part>, Route)>,
@@ -116,7 +115,7 @@ impl Routes {
         self.rows.iter().map(|(_, route)| route)
     }
 
-    /// Finds the row for a method and a path (percent-encoded, without query).
+    /// Finds the route for a method and a path (percent-encoded, without query).
     #[must_use]
     pub fn find(&self, method: &str, path: &str) -> Matched<'_> {
         if let Some(route) = self.row(method, path) {
@@ -129,7 +128,7 @@ impl Routes {
         }
     }
 
-    /// The row alone, which allocates nothing.
+    /// Finds the route without decoding its path parameters, so nothing is allocated.
     pub fn row(&self, method: &str, path: &str) -> Option<&Route> {
         let method = if method == "HEAD" { "GET" } else { method };
         self.at(path).find(|route| route.method == method)

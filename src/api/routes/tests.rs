@@ -1,4 +1,4 @@
-//! Paths and the rows that they lead to.
+//! Tests which routes match which paths.
 
 use super::*;
 
