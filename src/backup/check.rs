@@ -1,6 +1,4 @@
-//! Whether a backup is good: whole, unchanged, and a sound state.
-//!
-//! Callers: `cli::backup`, `restore`.
+//! Verifies that a backup is complete and unmodified, and that its state is consistent.
 
 use std::fs::File;
 use std::io::Read;
@@ -17,15 +15,16 @@ use punctual_state::verify::{Report, verify};
 
 /// Bytes that are read at a time.
 const PIECE: usize = 1 << 20;
-/// Memory for reading everything once.
+/// Size of the block cache, which can be small because the data is read only once.
 pub(super) const CACHE_BYTES: usize = 64 << 20;
-/// Next to nothing is written.
+/// Size of the write buffer, which can be small because almost nothing is written.
 pub(super) const MEMTABLE_BYTES: usize = 8 << 20;
 
-/// The manifest of the backup in `path`, if this build can read what it lists.
+/// Reads the manifest of the backup in `path`, and checks that this release supports its format.
 ///
 /// # Errors
-/// [`Fault::Corrupt`] when there is none or it is damaged; [`Fault::UnknownFormat`] for a backup of a newer build.
+/// [`Fault::Corrupt`] if the manifest is missing or damaged; [`Fault::UnknownFormat`] for a backup from a newer
+/// release.
 pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
     let file = path.join(NAME);
     let bytes = match std::fs::read(&file) {
@@ -43,11 +42,11 @@ pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
     Ok(manifest)
 }
 
-/// Reads all of the backup in `path`: sums of the files, checksums of the rows, and the recount that `store verify` makes.
-/// Changes nothing.
+/// Verifies the backup in `path` without changing it: file checksums, row checksums, and the consistency checks of
+/// `store verify`.
 ///
 /// # Errors
-/// As [`manifest`], for damage anywhere. What is unsound although nothing is damaged is in the report.
+/// As [`manifest`], and for any damaged file. Inconsistencies in undamaged data are listed in the report instead.
 pub fn check(path: &Path) -> Result<Report, Fault> {
     let manifest = manifest(path)?;
     for listed in &manifest.files {
@@ -58,7 +57,7 @@ pub fn check(path: &Path) -> Result<Report, Fault> {
     verify(image.as_ref())
 }
 
-/// Gives the content of a file to `take`, piece by piece, and compares it with the manifest at its end.
+/// Passes a file to `take` in chunks, then checks its length and checksum against the manifest.
 pub(super) fn read_file(
     backup: &Path,
     listed: &Listed,

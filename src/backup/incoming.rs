@@ -1,9 +1,9 @@
-//! A backup that arrives.
+//! Receives a backup archive as a stream, and unpacks it into a directory.
 //!
-//! Callers: `cli::backup`. Invariants:
-//! 1. Until the end it lies in a folder that says `unfinished`, which goes when the process gives up; after a kill it stays,
-//!    and is shown as what it is.
-//! 2. Every byte is compared with the sum that the sender made.
+//! Invariants:
+//! 1. Until the backup is complete, its directory's name starts with `unfinished`. The directory is deleted on failure.
+//!    If the process is killed, it remains and is listed as unfinished.
+//! 2. Every file is verified against the sender's checksum.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -19,16 +19,16 @@ use punctual_state::backup::archive::{Part, Unpacking};
 use punctual_state::backup::manifest::{FOLDER, Listed, Manifest, NAME};
 use punctual_store::is_plain_file_name;
 
-/// How the folder of a backup that is not whole begins.
+/// Name prefix of the directory of an incomplete backup.
 pub(super) const UNFINISHED: &str = "unfinished-";
-/// Longest manifest: some hundred thousand files.
+/// Maximum size of a manifest, enough for a few hundred thousand files.
 const MANIFEST_MAX: usize = 16 << 20;
-/// Names that are tried for one moment.
+/// Maximum number of numbered suffixes to try when a backup's name is taken.
 const NAMES_MAX: u32 = 1_000;
 
 pub struct Incoming {
     shelf: PathBuf,
-    /// The unfinished folder; `None` once it has its name.
+    /// The temporary directory, or `None` once it has been renamed to its final name.
     folder: Option<PathBuf>,
     unpacking: Unpacking,
     open: Option<Open>,
@@ -36,7 +36,7 @@ pub struct Incoming {
     manifest: Vec<u8>,
 }
 
-/// The file that is being written; without one it is the manifest.
+/// The archive entry that is being received. `file` is `None` for the manifest, which is kept in memory.
 struct Open {
     name: String,
     file: Option<File>,
@@ -81,10 +81,10 @@ impl Incoming {
         Ok(incoming)
     }
 
-    /// Takes the next bytes of the archive. Blocks on the disk.
+    /// Processes the next bytes of the archive. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`] for what is no archive of a backup; [`Fault::Storage`].
+    /// [`Fault::Corrupt`] if the data is not a backup archive; [`Fault::Storage`].
     pub fn take(&mut self, mut bytes: &[u8]) -> Result<(), Fault> {
         let mut unpacking = std::mem::take(&mut self.unpacking);
         while let Some(part) = unpacking.part(&mut bytes)? {
@@ -160,10 +160,11 @@ impl Incoming {
         Ok(())
     }
 
-    /// Ends it when everything came: compares, and gives it its name. Answers where it is.
+    /// Checks the received files against the manifest, and gives the backup its final name. Returns its path and
+    /// manifest.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`] when something is missing or was changed on the way; [`Fault::Storage`].
+    /// [`Fault::Corrupt`] if a file is missing or was damaged in transit; [`Fault::Storage`].
     pub fn finish(mut self) -> Result<(PathBuf, Manifest), Fault> {
         self.close()?;
         if self.manifest.is_empty() {
@@ -191,7 +192,7 @@ impl Incoming {
         sync(&folder.join(FOLDER))?;
         sync(&folder)?;
         let name = free_name(&self.shelf, &name_of(&manifest), |name| {
-            // A directory only replaces one that is empty.
+            // This cannot overwrite a backup, because `rename` replaces only empty directories.
             fs::rename(&folder, name)
         })?;
         self.folder = None;
@@ -203,13 +204,13 @@ impl Incoming {
 impl Drop for Incoming {
     fn drop(&mut self) {
         if let Some(folder) = &self.folder {
-            // What cannot be removed is shown as unfinished.
+            // If the deletion fails, the backup is listed as unfinished.
             let _stays = fs::remove_dir_all(folder);
         }
     }
 }
 
-/// `demo-20261217-215439`: sorts by time.
+/// Returns a backup name such as `demo-20261217-215439`, which sorts by time.
 fn name_of(manifest: &Manifest) -> String {
     let digits = |text: &str| {
         text.chars()
@@ -222,7 +223,7 @@ fn name_of(manifest: &Manifest) -> String {
     format!("{}-{}-{}", manifest.cluster, digits(day), digits(time))
 }
 
-/// The first free name in `shelf` that begins with `name`: free is what `take` can have.
+/// Tries `take` on `name`, `name-2` and so on in the directory `shelf`, and returns the first path that works.
 fn free_name(
     shelf: &Path,
     name: &str,

@@ -1,10 +1,10 @@
-//! Backups as directories: received, listed, checked, and made the beginning of a new cluster.
+//! Receives, lists, verifies and restores backups. Each backup is a directory, in the format that `state::backup`
+//! defines.
 //!
-//! Purpose: everything that `punctual backup` does with files. The format is that of `state::backup`.
-//! Callers: `cli::backup`. Invariants:
-//! 1. A backup appears under its name when it is whole and synced, never before.
+//! Invariants:
+//! 1. A backup gets its final name only when it is complete and synced.
 //! 2. A backup is never changed, and a restore overwrites nothing.
-//! 3. Everything here is readable by its owner only: payloads are in it.
+//! 3. Only the owner can read the files, because they contain payloads.
 
 #![cfg_attr(
     test,

@@ -1,9 +1,9 @@
-//! A new cluster from a backup.
+//! Restores a backup as a new one-node cluster. Other nodes join it later, so no two nodes can start from different
+//! states.
 //!
-//! Purpose: make the data directory of one node, which others join later: so no two nodes can begin with different states.
-//! Callers: `cli::backup`. Invariants:
-//! 1. The directory is empty before, and no node starts in it before everything is there and synced.
-//! 2. What is damaged, unsound or newer than this build is refused.
+//! Invariants:
+//! 1. The data directory must be empty, and no node can start in it until the restore is complete and synced.
+//! 2. A backup that is damaged, inconsistent or from a newer release is rejected.
 
 use std::path::Path;
 
@@ -21,49 +21,50 @@ use punctual_state::verify::verify;
 use punctual_store::log::identity::{ClaimError, Identity};
 use punctual_store::{StateStore, View};
 
-/// Why there is no new cluster. The text says what to do.
+/// The reason why a restore failed. The message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// It cannot be named.
+    /// The node's identity cannot be written to the directory.
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    /// The backup or a disk.
+    /// The backup is unreadable, or a disk operation failed.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The clock contradicts the backup.
+    /// This machine's clock is earlier than the backup's time.
     #[error(
         "this machine's clock says {wall}, which is earlier than the backup's time, {log_time}. Correct the clock and \
          restore again: new fencing tokens are derived from the time, and must be higher than the old ones"
     )]
     Clock {
-        /// What time it is here.
+        /// This machine's current time.
         wall: Timestamp,
-        /// What time it was there.
+        /// The cluster's time when the backup was taken.
         log_time: Timestamp,
     },
-    /// The state is readable, and wrong.
+    /// The backup is readable, but failed its consistency check with this many problems.
     #[error(
         "the backup failed its consistency check ({0} problems): `punctual backup verify` lists them; use another backup"
     )]
     Unsound(u64),
 }
 
-/// What was made.
+/// The result of a successful restore.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// From what.
+    /// The manifest of the restored backup.
     pub manifest: Manifest,
-    /// What is new.
+    /// The changes that turned the restored state into a new cluster.
     pub renewed: Renewed,
 }
 
-/// Makes the data directory that `config` names from the backup in `path`. `wall`: what time it is; `draw`: a random number.
+/// Restores the backup in `path` into the configured data directory. `wall` is the current time, and `draw` is a random
+/// number for the new cluster's id.
 ///
 /// # Errors
-/// [`RestoreError`]. What was begun then keeps nodes from starting in it.
+/// [`RestoreError`]. No node can start in a partly restored directory.
 pub fn restore(
     path: &Path,
     config: &ServeConfig,

@@ -1,7 +1,7 @@
-//! Backups that the leader takes on the schedule in its configuration.
+//! Takes backups on the leader, on the schedule in its configuration.
 //!
-//! The last result is replicated, so a new leader neither repeats nor skips a backup. Old backups are deleted only after a new
-//! one has been verified and uploaded.
+//! The last result is replicated, so a new leader neither repeats nor skips a backup. Old backups are deleted only
+//! after a new one has been verified and uploaded.
 
 mod programs;
 

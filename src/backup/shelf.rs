@@ -1,6 +1,4 @@
-//! A directory of backups.
-//!
-//! Callers: `cli::backup`.
+//! Lists and deletes the backups in a directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,16 +8,16 @@ use super::incoming::UNFINISHED;
 use punctual_base::fault::Fault;
 use punctual_state::backup::manifest::{Manifest, NAME};
 
-/// A folder that is a backup, or was to become one.
+/// A directory that contains a complete or unfinished backup.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub path: PathBuf,
-    /// What it is; else why it is not a backup.
+    /// The backup's manifest, or the reason why the backup is unusable.
     pub manifest: Result<Manifest, String>,
 }
 
-/// The backups in `shelf`, by name, so that each cluster's are in the order in which they were made. Their files are not read:
-/// that is for `check`.
+/// Lists the backups in the directory `shelf` by name, which sorts each cluster's backups by time. It reads only the
+/// manifests; `check` verifies the other files.
 ///
 /// # Errors
 /// [`Fault::Storage`].

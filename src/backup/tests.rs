@@ -1,4 +1,4 @@
-//! Backups on a real disk: what is cut, flipped, full, or made twice at a time.
+//! Tests backups and restores on a real disk, including truncated, corrupted and concurrent backups.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -138,7 +138,7 @@ fn what_is_cut_or_changed_on_the_way_leaves_nothing() {
         let cut = &good[..(good.len() - 2_048) * part / 20];
         assert!(put(dir.path(), cut).is_err(), "{part} of 20");
         let mut bad = good.clone();
-        // Somewhere in a head, a content, a manifest; or in zeros, which say nothing.
+        // The flipped bit is in a header, a file or the manifest, or in zero padding, where it is harmless.
         let place = (good.len() - 2_048) * part / 20 + 7;
         bad[place] ^= 4;
         if let Ok(path) = put(dir.path(), &bad) {

@@ -1,4 +1,4 @@
-//! The child processes of a scheduled backup: verification, and the operator's upload command.
+//! Runs the child processes of a scheduled backup: verification, and the operator's upload command.
 
 use std::fs::File;
 use std::io;
