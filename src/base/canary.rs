@@ -1,9 +1,10 @@
-//! Canaries: bugs that are planted to see whether the tests find them.
+//! Switches on deliberate bugs ("canaries") to check that the tests detect them. Canaries disable the most important
+//! safety checks; `scripts/canaries` finds their names in the source and tries each one.
 //!
-//! Callers: guards whose loss would do most harm; `scripts/canaries` finds their names in the source and tries each.
-//! Invariant: only builds of tests have the feature `testing`. In all others no canary is there, whatever the environment says.
+//! Invariant: only test builds have the feature `testing`. Other builds contain no canaries, whatever the environment
+//! says.
 
-/// Whether the bug `name` is switched on, by `PUNCTUAL_CANARY`, for the life of this process.
+/// Whether `PUNCTUAL_CANARY` enables the deliberate bug `name`. The variable is read once per process.
 #[cfg(feature = "testing")]
 #[must_use]
 pub fn planted(name: &str) -> bool {
@@ -12,7 +13,7 @@ pub fn planted(name: &str) -> bool {
     ON.as_ref().is_some_and(|on| on == name)
 }
 
-/// Never, in this build.
+/// Always false: deliberate bugs exist only in test builds.
 #[cfg(not(feature = "testing"))]
 #[must_use]
 #[inline]

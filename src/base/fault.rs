@@ -1,30 +1,29 @@
-//! Faults: what stops a node.
+//! Defines [`Fault`], the error type of storage, encoding and the state machine.
 //!
-//! Purpose: the one error type of storage, codec and apply. A [`Fault`] is never an answer to a client; it means
-//! that this node cannot go on safely. Whoever receives one on the Raft path stops the process loudly.
-//! Callers: `store`, `state`, `raft`, `leader`, `node`.
+//! A fault is not a rejection of a client's request: it means that this node cannot continue safely. Code on the Raft
+//! path that receives a fault reports it and stops the process.
 
 use std::sync::Arc;
 
-/// Why a node must stop (on the Raft path) or a read must be refused (elsewhere).
+/// An internal error. On the Raft path it stops the node; elsewhere it fails the read.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Fault {
-    /// The disk or the storage engine refused an operation.
+    /// An operation failed in the disk or the storage engine.
     #[error("storage: {context}: {source}")]
     Storage {
-        /// What was being done, with the path or family.
+        /// The operation that failed, with its path or column family.
         context: String,
-        /// The engine's own words.
+        /// The storage engine's error.
         source: Arc<dyn std::error::Error + Send + Sync>,
     },
     /// Stored or logged bytes do not decode or fail their checksum.
     #[error("corrupt data: {0}")]
     Corrupt(String),
-    /// This node, or its cluster, no longer has what was acknowledged once. Starting again does not help; the text says
-    /// what does.
+    /// This node, or its cluster, has lost acknowledged data. A restart does not help; the message explains how to
+    /// recover.
     #[error("{0}")]
     Lost(String),
-    /// This node's state is not that of the majority. It must not start again; the text says what to do.
+    /// This node's state differs from the majority's. The node must not restart; the message explains how to recover.
     #[error("{0}")]
     Diverged(String),
     /// Bytes carry a kind or version that this build does not know; they are kept, never dropped.
@@ -32,13 +31,13 @@ pub enum Fault {
         "unknown format: {0}; a newer version of Punctual wrote this data, so upgrade this node"
     )]
     UnknownFormat(String),
-    /// A rule that apply relies on does not hold.
+    /// An invariant that the state machine relies on is violated.
     #[error("broken invariant: {0}")]
     Invariant(String),
 }
 
 impl Fault {
-    /// Wraps an engine error with what was being done.
+    /// Wraps a storage engine error with a description of the failed operation.
     pub fn storage<E>(context: impl Into<String>, source: E) -> Self
     where
         E: std::error::Error + Send + Sync + 'static,
@@ -49,12 +48,12 @@ impl Fault {
         }
     }
 
-    /// A broken invariant, in words.
+    /// Creates a [`Fault::Invariant`] with the given message.
     pub fn invariant(what: impl Into<String>) -> Self {
         Self::Invariant(what.into())
     }
 
-    /// Undecodable bytes, in words.
+    /// Creates a [`Fault::Corrupt`] with the given message.
     pub fn corrupt(what: impl Into<String>) -> Self {
         Self::Corrupt(what.into())
     }

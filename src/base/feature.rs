@@ -1,8 +1,8 @@
-//! The features that need a minimum feature level.
+//! Lists the features that need a minimum feature level.
 //!
-//! During a rolling upgrade, nodes of two releases apply the same log and must reach the same state. So any change to what
-//! apply does, and any new data that is written without a request, waits for its constant here. New fields of requests need
-//! no constant: the leader rejects them by their rows in [`crate::record::ADDED`].
+//! During a rolling upgrade, nodes of two releases apply the same log and must reach the same state. So any change to
+//! the state machine's behaviour, and any new data that is written without a request, must be guarded by a constant
+//! here. New request fields need no constant: the leader rejects them based on their rows in [`crate::record::ADDED`].
 
 /// Behaviour that starts once the cluster has reached a feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub const SCHEDULED_BACKUPS: Feature = Feature(3);
 pub const MANAGED_QUOTAS: Feature = Feature(3);
 /// Providers report the runs of their jobs, and a job's last check is kept.
 pub const PROVIDER_HEALTH: Feature = Feature(3);
-/// Repairs pass the policies, and earlier operations of a resource are kept.
+/// Drift repairs are checked against the policies, and a resource's earlier operations are kept.
 pub const GOVERNED_REPAIRS: Feature = Feature(3);
 /// Plans and the audit log name the policies and rules behind each decision.
 pub const POLICY_EVIDENCE: Feature = Feature(3);
@@ -88,15 +88,17 @@ pub const DELETED_VERSIONS: Feature = Feature(3);
 
 /// A chained schedule reads its parents' recorded runs, keeps its times through edits, and notifies of skips.
 pub const CHAIN_LOOKUPS: Feature = Feature(4);
-/// A retry includes unmet dependents, and a batch that fails again submits its follow-ups again.
+/// Retrying a batch also retries members that ended because of an unmet dependency. A batch that fails again resubmits
+/// its follow-up jobs.
 pub const BATCH_REPEATS: Feature = Feature(4);
-/// A job outside a batch cannot stand in for a new member.
+/// A new batch member cannot be deduplicated against a job outside the batch.
 pub const STRICT_MEMBERS: Feature = Feature(4);
 /// Batches that cannot create an execution are indexed.
 pub const BLOCKED_BATCHES: Feature = Feature(4);
-/// A run on every host outlasts its hosts' jobs, remembers their successes, and tells failed hosts from missed ones.
+/// A run on every host stays open until its per-host jobs end, remembers which succeeded, and distinguishes failed
+/// hosts from missed ones.
 pub const HOST_RUN_GUARANTEES: Feature = Feature(4);
-/// A host that is forgotten leaves an audit record.
+/// Removing an inactive host writes an audit record.
 pub const AUDITED_HOST_EXPIRY: Feature = Feature(4);
 /// A completed schedule is kept for as long as it is managed.
 pub const LASTING_COMPLETION: Feature = Feature(4);

@@ -1,7 +1,6 @@
-//! How HTTP jobs are told from other executions.
+//! Defines the kind and label that distinguish HTTP jobs from other executions.
 //!
-//! Callers: `wire`, `state` and `leader`. Invariant: the kind alone does not make an HTTP job, because applications may use
-//! the same kind for their own work.
+//! Invariant: the kind alone does not make an HTTP job, because applications may use the same kind for their own work.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use crate::time::Millis;
 
 /// The kind of HTTP jobs.
 pub const KIND: &str = "http-call";
-/// The label that HTTP jobs require and HTTP workers show.
+/// The label that HTTP jobs require and HTTP workers advertise.
 pub const LABEL: (&str, &str) = ("runs", "http-calls");
 /// The longest `Retry-After` that is honoured, unless the job's `max_backoff` is longer.
 pub const RETRY_AFTER_MAX: Millis = Millis::days(1);

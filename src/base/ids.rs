@@ -1,9 +1,8 @@
-//! Names and numbers that identify things.
+//! Defines a newtype for each kind of identifier, so that, for example, a tenant id cannot be passed as a queue id.
 //!
-//! Purpose: newtypes, so that a tenant is never passed for a queue. Callers: everything.
 //! Invariants:
-//! 1. A value of a name type satisfies its alphabet and length; only validating constructors make one from text.
-//! 2. Numbers ([`TenantNo`], [`QueueNo`]) are given by apply, from 1 upwards, and never used again.
+//! 1. A name has only allowed characters and a valid length, because every constructor that takes text validates it.
+//! 2. The state machine assigns numbers ([`TenantNo`], [`QueueNo`]) from 1 upwards, and never reuses them.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -13,12 +12,13 @@ use smol_str::SmolStr;
 
 use crate::limits::{self, Bound};
 
-/// Why a text is not a name of the wanted type: what is wrong and what would be right.
+/// Error for an invalid name. The message says what is wrong and what is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidName(pub String);
 
-/// The order of `str`. Names are the keys of most maps, and so short that calling `memcmp` costs more than comparing them.
+/// Compares names in the same order as `str`. Names are the keys of most maps, and are so short that an inline
+/// comparison is faster than calling `memcmp`.
 #[inline]
 fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let (Some(x), Some(y)) = (a.first_chunk(), b.first_chunk()) else {
@@ -37,7 +37,7 @@ macro_rules! name_type {
         pub struct $name(SmolStr);
 
         impl $name {
-            /// Checks the alphabet and the length.
+            /// Creates the name after checking its characters and length.
             ///
             /// # Errors
             /// [`InvalidName`] that says what is wrong.
@@ -46,7 +46,7 @@ macro_rules! name_type {
                 Ok(Self(SmolStr::new(text)))
             }
 
-            /// The text.
+            /// The name as a string slice.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -113,12 +113,12 @@ name_type!(
     check_name
 );
 name_type!(
-    /// An execution's name, unique in its tenant; minted ones are unique in the cluster ([`ExecutionId::mint`]).
+    /// An execution's id, unique in its tenant. Generated ids ([`ExecutionId::mint`]) are unique in the cluster.
     ExecutionId,
     check_name
 );
 name_type!(
-    /// A token's name, by which people and the audit log know it; no secret.
+    /// An access token's name, as shown to users and in the audit log. The name is not secret.
     TokenId,
     check_name
 );
@@ -164,7 +164,7 @@ impl TokenId {
         Self(SmolStr::new(format!("{self}.{number:08x}")))
     }
 
-    /// Whether it names an identity from single sign-on, or one of its sessions.
+    /// Whether this id names an identity from single sign-on, or one of its sessions.
     #[must_use]
     pub fn is_identity(&self) -> bool {
         self.0.contains(['@', ':'])
@@ -258,16 +258,17 @@ impl QueueNo {
     pub const DEFAULT: Self = Self(1);
 }
 
-/// Where in the log a person last changed an object: the entry's token (index and base) and the place of the command in
-/// it. So two changes never share one, even in one entry, and it only grows. Opaque to callers; shown as `8123.0`. The
-/// default stands for "never" or "does not exist".
+/// An object's version: the log position of the last user command that changed the object. It consists of the entry's
+/// log index (including the index base) and the command's position in the entry, so revisions are unique and only grow.
+/// Clients treat it as opaque; it is shown as `8123.0`. The default means "never" or "does not exist".
 ///
-/// Stored and logged as one u64: token × 2,048 + place.
+/// Stored and logged as one `u64`: log index × 2,048 + position.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Revision(u64);
 
-/// An operation's name: the place in the log of the command that made it. So what has a smaller revision was there before it.
+/// A bulk operation's id: the log position of the command that created it. So an object with a smaller revision existed
+/// before the operation.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default,
 )]
@@ -275,7 +276,7 @@ pub struct Revision(u64);
 pub struct OperationId(pub Revision);
 
 impl OperationId {
-    /// The entry that made it.
+    /// The log index of the entry that created the operation.
     #[must_use]
     pub const fn token(self) -> u64 {
         self.0.0 >> Revision::PLACE_BITS
@@ -288,29 +289,30 @@ impl fmt::Display for OperationId {
     }
 }
 
-/// Text that is no revision.
+/// Error for text that is not a valid revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a revision that this API returned; use the object's revision field or ETag header")]
 pub struct NotARevision;
 
 impl Revision {
-    /// Commands of one entry that have revisions of their own: the most that an entry may hold.
+    /// Maximum number of commands in one log entry, so that each has its own revision.
     pub const PLACES: u32 = 1 << Self::PLACE_BITS;
     const PLACE_BITS: u32 = u64::BITS - INDEX_BITS;
 
-    /// Of the command at `place` (below [`Revision::PLACES`]) of the entry with `token` (below 2^53); higher bits are cut.
+    /// The revision of the command at position `place` (below [`Revision::PLACES`]) in the entry with log index `token`
+    /// (below 2^53). Higher bits are discarded.
     #[must_use]
     pub const fn new(token: u64, place: u32) -> Self {
         Self((token << Self::PLACE_BITS) | (place & (Self::PLACES - 1)) as u64)
     }
 
-    /// Whether it stands for "never" or "does not exist".
+    /// Whether this is the default revision, which means "never" or "does not exist".
     #[must_use]
     pub const fn is_none(self) -> bool {
         self.0 == 0
     }
 
-    /// As it is stored: it sorts by the log.
+    /// The revision as its stored integer, which sorts in log order.
     #[must_use]
     pub const fn number(self) -> u64 {
         self.0
@@ -339,28 +341,30 @@ impl std::str::FromStr for Revision {
             return Err(NotARevision);
         };
         let revision = Self::new(token, place);
-        // Only the one way to write it: no sign, no leading zero, nothing cut.
+        // Accept only the canonical form: no sign, no leading zeros and no overflow.
         (revision.to_string() == text)
             .then_some(revision)
             .ok_or(NotARevision)
     }
 }
 
-/// Digits of a minted id: Crockford's base 32 in lower case, which sorts as the bytes do.
+/// Alphabet of generated ids: Crockford's base 32 in lower case, which preserves sort order.
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// Bits of the log index in a minted id (integers in answers stay below 2^53).
+/// Bits of the log index in a generated id (integers in API responses stay below 2^53).
 const INDEX_BITS: u32 = 53;
 /// Bits of the position inside an entry.
 const SLOT_BITS: u32 = 20;
 /// Bits of the tenant's number.
 const TENANT_BITS: u32 = 32;
-/// Letters of a minted id: 105 bits in groups of five.
+/// Length of a generated id: 105 bits, at five bits per character.
 const MINTED_LEN: usize = ((INDEX_BITS + SLOT_BITS + TENANT_BITS) / 5) as usize;
 
 impl ExecutionId {
-    /// The id of the `slot`-th execution created by the entry at `index` (index base included) for `tenant`.
+    /// Generates the id of the `slot`-th execution that the entry at `index` (including the index base) creates for
+    /// `tenant`.
     ///
-    /// 21 letters that sort by (index, slot). `index` must be below 2^53 and `slot` below 2^20; higher bits are cut.
+    /// The id has 21 characters and sorts by (index, slot). `index` must be below 2^53 and `slot` below 2^20; higher
+    /// bits are discarded.
     #[must_use]
     pub fn mint(index: u64, slot: u32, tenant: TenantNo) -> Self {
         let mut bits = u128::from(index & ((1 << INDEX_BITS) - 1));
@@ -374,8 +378,8 @@ impl ExecutionId {
         Self(SmolStr::new(text))
     }
 
-    /// The tenant in a minted id; `None` when the text cannot be one. A caller-chosen id may look minted: whoever
-    /// relies on the tenant looks the execution up under it.
+    /// The tenant encoded in a generated id, or `None` if the id does not have that format. An id chosen by a client
+    /// can look generated, so callers must confirm the result by looking the execution up in that tenant.
     #[must_use]
     pub fn minted_tenant(&self) -> Option<TenantNo> {
         if self.0.len() != MINTED_LEN {

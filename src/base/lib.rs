@@ -1,4 +1,5 @@
-//! The base: time, names, tasks, framing. Every layer stands on it; it stands on nothing of ours.
+//! Provides the basics that all other crates use: time, ids, limits, the record format and the injected runtime. This
+//! crate depends on no other Punctual crate.
 
 #![cfg_attr(
     test,

@@ -1,33 +1,32 @@
-//! Every bound of the product, once.
+//! Defines all of Punctual's limits in one table. Request validation, the OpenAPI document, `GET /v1/limits` and the
+//! state machine read it; clients use it through `wire::limits`.
 //!
-//! Purpose: the HTTP contract's checks and document, `GET /v1/limits`, names, rules and what apply stores read this table.
-//! Callers: everything; outside the server through `wire::limits`. Invariant: a bound of a request that is enforced is a row of
-//! [`TABLE`], and no other place repeats its number.
+//! Invariant: every limit that is enforced on requests is a row of [`TABLE`], and its value is repeated nowhere else.
 
 use crate::width;
 
-/// A row of [`TABLE`].
+/// A named limit with its allowed range: one row of [`TABLE`].
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
     pub name: &'static str,
-    /// Least allowed value.
+    /// Minimum allowed value.
     pub min: u64,
-    /// Greatest allowed value.
+    /// Maximum allowed value.
     pub max: u64,
-    /// What it counts.
+    /// The unit of `min` and `max`, such as bytes or items.
     pub unit: &'static str,
-    /// What it bounds.
+    /// Description of the limit for users.
     pub about: &'static str,
 }
 
 impl Bound {
-    /// Greatest allowed length.
+    /// The maximum as a `usize`, for comparing with lengths.
     #[must_use]
     pub const fn longest(&self) -> usize {
         width::to_usize(self.max)
     }
 
-    /// Least and greatest value of a bound in thousandths, as the decimals that a request sends.
+    /// Converts the minimum and maximum of a limit in thousandths to the decimal numbers that requests use.
     #[must_use]
     pub fn decimals(&self) -> (f64, f64) {
         let decimal = |number| f64::from(u32::try_from(number).unwrap_or(u32::MAX)) / 1_000.0;
@@ -41,7 +40,7 @@ macro_rules! bounds {
         pub const $name: Bound = Bound {
             name: stringify!($name), min: $min, max: $max, unit: $unit, about: $about,
         };)*
-        /// Every bound, in the order of the docs page.
+        /// All limits, in the order in which the documentation lists them.
         pub const TABLE: &[Bound] = &[$($name,)*];
     };
 }
@@ -264,13 +263,15 @@ pub const fn tenant_share(limit: u64, others: u64) -> u64 {
 
 macro_rules! fields {
     ($($schema:ident { $($field:ident: $row:ident,)* })*) => {
-        /// Fields of requests: type, name and row. Of a map, the row is that of its values.
+        /// The limit of each request field, as (type name, field name, limit). For a map, the limit applies to its
+        /// values.
         pub const FIELDS: &[(&str, &str, &Bound)] =
             &[$($((stringify!($schema), stringify!($field), &$row),)*)*];
     };
 }
 
-// Which row a converter uses, for the OpenAPI document. A test sends a value beyond either end of each.
+// The limit that validation applies to each field, for the OpenAPI document. A test sends a value below and above each
+// range.
 fields! {
     AdvanceClock { by: CLOCK_ADVANCE_MS, }
     AppendLogs { worker_id: WORKER_ID_CHARACTERS, logs: BATCH_ITEMS, }

@@ -1,23 +1,23 @@
-//! Whether work that may wait for the disk has lately been quick enough to do on an async thread.
+//! Tracks whether work that may block on the disk has recently been fast enough to run on an async thread.
 //!
-//! Callers: the log for its syncs, `raft` for apply. Invariant: this decides where work runs, never what it does.
+//! Invariant: the result decides only where the work runs, never what it does.
 
 use std::time::Duration;
 
 /// A moving average above this sends the work to another thread.
 const QUICK: Duration = Duration::from_millis(2);
 
-/// The recent durations of one kind of work.
+/// A moving average of how long one kind of work takes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pace(Duration);
 
 impl Pace {
-    /// Counts one more duration, wherever the work ran.
+    /// Adds a measured duration to the average, whichever thread ran the work.
     pub fn note(&mut self, took: Duration) {
         self.0 = self.0.saturating_sub(self.0 / 16).saturating_add(took / 16);
     }
 
-    /// True until something else is noted.
+    /// Whether the average is low enough for an async thread. True before the first measurement.
     #[must_use]
     pub fn is_quick(self) -> bool {
         self.0 < QUICK

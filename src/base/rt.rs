@@ -1,14 +1,13 @@
-//! The runtime facade: tasks, blocking work, clock and randomness, all injected.
+//! Defines the injected runtime, which provides tasks, blocking work, clocks and randomness. Leader, node and Raft code
+//! runs unchanged in production ([`TokioRuntime`]) and in the seeded simulation of `raft-tests`, which has its own
+//! [`Runtime`].
 //!
-//! Purpose: leader, node and Raft code runs unchanged on the production runtime ([`TokioRuntime`]) and inside the
-//! seeded simulation of `raft-tests`, which implements [`Runtime`] itself.
-//! Callers: `raft`, `leader`, `node`, `api`.
 //! Invariants:
-//! 1. Nothing outside implementations of [`Runtime`] spawns a task, reads a clock or draws a random number.
-//! 2. `tokio::time::{sleep, timeout}`, tokio's mpsc, oneshot, `Notify` and `Semaphore` are deterministic on a paused
-//!    current-thread runtime and may be used directly. Not so `tokio::sync::watch` and `broadcast` (they wake in an
-//!    order drawn from an unseeded generator: use [`punctual_raft::Changes`] or `Notify`), `select!` without `biased;`,
-//!    `std::thread`, and hash maps whose order is seen.
+//! 1. Only implementations of [`Runtime`] spawn tasks, read clocks or generate random numbers.
+//! 2. Code uses only deterministic primitives. `tokio::time::{sleep, timeout}` and tokio's mpsc, oneshot, `Notify` and
+//!    `Semaphore` are deterministic on a paused current-thread runtime. Do not use `select!` without `biased;`,
+//!    `std::thread`, or the iteration order of hash maps. `tokio::sync::watch` and `broadcast` wake tasks in an
+//!    unseeded random order, so use `punctual_raft::Changes` or `Notify` instead.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -22,30 +21,31 @@ use tokio::sync::oneshot;
 
 use crate::time::{Clock, Millis, Timestamp};
 
-/// Connections that the system takes for a listener before it is asked. All clients come at once after a failover, and
-/// those beyond it try again a second later; the usual 128 are few.
+/// Maximum number of connections waiting to be accepted. The usual 128 is too small: all clients reconnect at once
+/// after a failover, and those that do not fit retry only a second later.
 const BACKLOG: u32 = 4_096;
 
-/// Listens on `address`. `send_buffer`: bytes that the system may hold for each peer; `None`: as many as it likes.
+/// Listens on `address`. `send_buffer` sets each connection's kernel send buffer in bytes; `None` keeps the system
+/// default.
 ///
 /// # Errors
-/// What the system says.
+/// The socket cannot be created, configured or bound.
 pub fn listen(address: SocketAddr, send_buffer: Option<u32>) -> std::io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // So that a node may start again while old connections fade.
+    // Lets a node restart while its old connections are still in `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     if let Some(bytes) = send_buffer {
-        // Connections take it over from their listener.
+        // Accepted connections inherit the listener's buffer size.
         socket.set_send_buffer_size(bytes)?;
     }
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// What a component needs of the machine it runs on.
+/// Provides tasks, clocks and randomness, so that the simulation can replace them.
 pub trait Runtime: Send + Sync + 'static {
     /// Starts `task`; `name` is for logs and traces. The handle does not abort when dropped.
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle;
@@ -53,7 +53,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Runs `work`, which may block on the disk, away from the async threads (inline in the simulation).
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Hands over what blocking work has read. A thread may stand still between the two; the simulation makes it do so.
+    /// Runs the callback that delivers the result of blocking work. A real thread can stall between reading data and
+    /// delivering it, so the simulation adds a delay here.
     fn deliver(&self, hand_over: Box<dyn FnOnce() + Send>) {
         hand_over();
     }
@@ -64,7 +65,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// A random number from this node's source (seeded in the simulation).
     fn random_u64(&self) -> u64;
 
-    /// 256 bits that nobody can guess. `None`: the system has none.
+    /// Returns 256 unpredictable bits, or `None` if the system's random source fails.
     fn secret(&self) -> Option<[u8; 32]> {
         let mut bytes = [0; 32];
         for part in bytes.chunks_exact_mut(8) {
@@ -89,19 +90,19 @@ impl TaskHandle {
         let (abort, registration) = AbortHandle::new_pair();
         let (ended_tx, ended) = oneshot::channel();
         let body = async move {
-            // An abort is an ordinary way to end; whoever waits is told the same.
+            // Waiters are notified in the same way whether the task finished or was aborted.
             let _aborted = Abortable::new(task, registration).await;
             let _no_waiter = ended_tx.send(());
         };
         (Self { abort, ended }, body)
     }
 
-    /// Ends the task at its next await; what it owns is dropped there.
+    /// Stops the task at its next await point and drops everything that it owns.
     pub fn abort(&self) {
         self.abort.abort();
     }
 
-    /// A detached switch for [`Self::abort`].
+    /// Returns a separate handle that can abort the task.
     #[must_use]
     pub fn abort_handle(&self) -> AbortHandle {
         self.abort.clone()
@@ -144,7 +145,7 @@ where
     rx.await.ok()
 }
 
-/// The production runtime: the tokio runtime it was made in, the system's clocks and its random source.
+/// The production runtime, which uses tokio and the system's clocks and random source.
 #[derive(Clone)]
 pub struct TokioRuntime {
     handle: tokio::runtime::Handle,

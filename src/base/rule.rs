@@ -1,9 +1,7 @@
-//! The rule of a schedule in its stored, normalised form.
+//! Defines the stored, normalised form of a rule, which says when a schedule fires. `calendar` compiles rules, and
+//! `wire` defines their JSON form.
 //!
-//! Purpose: say *when* a schedule fires, as plain data; `calendar` compiles it, commands and stored
-//! schedules carry it. The HTTP form of the same thing lives in `wire`.
-//! Callers: `model`, `calendar`, and `api`, which makes it.
-//! Invariants: those of [`crate::record`]; new fields and variants go last.
+//! Invariant: the types follow the rules of [`crate::record`], so new fields and variants go last.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,24 +14,25 @@ pub use crate::vocabulary::{DayMatch, Dialect, DstGap, DstOverlap, Roll};
 /// When a schedule fires. Fields that do not apply to a kind of rule keep their default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleSpec {
-    /// What names the instants.
+    /// The kind of rule, with its expression or interval.
     pub when: When,
     /// IANA zone name as the caller wrote it; `None` is UTC, with a warning for rules that read a
     /// wall clock.
     pub time_zone: Option<String>,
-    /// How a cron expression counts and reads its fields.
+    /// The syntax variant of a cron expression.
     pub dialect: Dialect,
     /// How the two day fields of a cron expression combine; `None` is the rule of the dialect.
     pub day_match: Option<DayMatch>,
     /// What happens to a local time that a clock change removes.
     pub dst_gap: DstGap,
-    /// Which pass of a local time that a clock change repeats fires.
+    /// Which occurrence fires when a clock change repeats a local time.
     pub dst_overlap: DstOverlap,
-    /// No occurrence before this instant (inclusive).
+    /// Earliest allowed occurrence (inclusive).
     pub start_at: Option<Timestamp>,
-    /// No occurrence after this instant (inclusive).
+    /// Latest allowed occurrence (inclusive).
     pub end_at: Option<Timestamp>,
-    /// Executions to create at most, at least 1; counted in the state, shown by a preview.
+    /// Maximum number of executions to create, at least 1. The state machine counts them, and previews apply the limit
+    /// too.
     pub max_occurrences: Option<u64>,
     /// Window after the nominal time over which due times are spread.
     pub jitter: Millis,
@@ -46,7 +45,7 @@ pub struct RuleSpec {
 }
 
 impl RuleSpec {
-    /// A rule with every default: UTC, Unix dialect, no bounds, no jitter.
+    /// Creates a rule with default options: UTC, Unix dialect, no start or end, and no jitter.
     #[must_use]
     pub const fn new(when: When) -> Self {
         Self {
@@ -66,7 +65,7 @@ impl RuleSpec {
         }
     }
 
-    /// The schedules that it follows and how they must end; `None` for a rule with its own times.
+    /// The parent schedules and how their runs must end; `None` if the rule is not chained.
     #[must_use]
     pub fn parents(&self) -> Option<(&[ScheduleId], RunIf)> {
         match &self.when {
@@ -77,13 +76,13 @@ impl RuleSpec {
         }
     }
 
-    /// The schedules that it follows; empty for a rule with its own times.
+    /// The parent schedules; empty if the rule is not chained.
     #[must_use]
     pub fn parent_ids(&self) -> &[ScheduleId] {
         self.parents().map_or(&[], |(parents, _)| parents)
     }
 
-    /// Its option `within`, if it follows other schedules.
+    /// The `within` option of a chained rule.
     #[must_use]
     pub const fn parents_within(&self) -> Option<Millis> {
         match self.when {
@@ -92,14 +91,15 @@ impl RuleSpec {
         }
     }
 
-    /// How far the times of the parent at `position` may lie from the schedule's own. The first parent defines those times.
+    /// Maximum distance between this schedule's time and the matching run of the parent at `position`. It is zero for
+    /// the first parent, which defines the schedule's times.
     #[must_use]
     pub fn parent_window(&self, position: usize) -> Millis {
         let within = self.parents_within().filter(|_| position > 0);
         within.unwrap_or_default()
     }
 
-    /// Whether its `run_if` also counts the runs above its parents.
+    /// Whether `run_if` also considers the runs of the parents' ancestors.
     #[must_use]
     pub const fn includes_upstream(&self) -> bool {
         matches!(
@@ -111,7 +111,7 @@ impl RuleSpec {
         )
     }
 
-    /// Whether zone data may move its times. A cron prefix or a `TZID` names a zone too.
+    /// Whether the rule may depend on time zone data. A cron prefix or a `TZID` can also name a zone.
     #[must_use]
     pub fn may_name_zone(&self) -> bool {
         self.time_zone.is_some()
@@ -123,7 +123,7 @@ impl RuleSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarSpec {
     pub description: String,
-    /// Days of every year, as `25 DEC *` or `easter+1`.
+    /// Recurring days to exclude, such as `25 DEC *` or `easter+1`.
     pub exclude_rules: Vec<String>,
     pub include_rules: Vec<String>,
     pub exclude_dates: Vec<CivilDate>,
@@ -135,36 +135,36 @@ pub struct CalendarSpec {
 pub struct ZoneTable {
     /// Local time minus UTC at the end of 1969, in seconds.
     pub first: i64,
-    /// Instant and new offset, in seconds and in order.
+    /// Offset changes in time order, as (Unix time, new offset), both in seconds.
     pub changes: Vec<(i64, i64)>,
-    /// The POSIX rule that gives the changes after those; empty: there are none.
+    /// The POSIX TZ rule that applies after the last entry of `changes`; empty if the offset never changes again.
     pub tail: String,
 }
 
 /// A release of the IANA time zone database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneRelease {
-    /// Such as `2026f`.
+    /// The release name, such as `2026f`.
     pub name: String,
-    /// Each table with the names that have it.
+    /// Each distinct table, with the zone names that share it.
     pub zones: Vec<(ZoneTable, Vec<String>)>,
 }
 
-/// The kinds of rule. Exactly one field of the HTTP form names it.
+/// The kind of a rule. In JSON, each kind has its own field, and exactly one is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
     /// Once, at this instant.
     At(Timestamp),
     /// A cron expression in the rule's dialect.
     Cron(String),
-    /// Every so often, in elapsed time from a stored anchor that is itself an occurrence.
+    /// At a fixed interval of elapsed time, starting at `anchor`.
     Every {
         /// Distance between occurrences.
         every: Millis,
-        /// The first occurrence; keeps the phase for ever.
+        /// The first occurrence. All later ones are whole intervals after it.
         anchor: Timestamp,
     },
-    /// So long after the previous execution ended.
+    /// A fixed delay after the previous execution ended.
     AfterEnd(Millis),
     /// RFC 5545 recurrence text (`DTSTART`, `RRULE`, `RDATE`, `EXDATE` lines).
     Rrule(String),
@@ -174,17 +174,17 @@ pub enum When {
     After {
         /// The parents. Every nominal time of the first one is a nominal time of this rule.
         schedules: Vec<ScheduleId>,
-        /// How their runs must end.
+        /// How the parents' runs must end for this schedule to run.
         run_if: RunIf,
         /// Each parent but the first contributes its latest run within this time before or after the nominal time.
         within: Option<Millis>,
-        /// `run_if` also counts the runs above the parents, and a skipped parent does not prevent the run.
+        /// `run_if` also considers the runs of the parents' ancestors, and a skipped parent does not prevent the run.
         include_upstream: bool,
     },
 }
 
 impl When {
-    /// After `schedules`, without options.
+    /// Creates a rule that runs after `schedules`, with default options.
     #[must_use]
     pub const fn after(schedules: Vec<ScheduleId>, run_if: RunIf) -> Self {
         Self::After {

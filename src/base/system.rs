@@ -1,12 +1,12 @@
-//! The names under which the control plane does its own work. Callers: apply, `api`, workers of providers.
+//! Defines the tenant, job kinds and queue names that the control plane uses for its own jobs.
 
-/// Owns the executions of steps and scans. It is created with the first provider.
+/// The tenant that owns the control plane's step and scan jobs. It is created with the first provider.
 pub const TENANT: &str = "sys";
-/// Kind of a step.
+/// Job kind that runs one step of a change at a provider.
 pub const STEP: &str = "sys.step";
-/// Kind of a scan.
+/// Job kind that scans a provider's jobs.
 pub const SCAN: &str = "sys.scan";
-/// In front of a provider's name in that of its queue.
+/// Prefix of each provider's queue name.
 pub const QUEUE_PREFIX: &str = "sys.provider.";
 
 /// The queue of a provider. The schedule of its scans has the same name.

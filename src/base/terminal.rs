@@ -1,13 +1,13 @@
 //! Makes a job's output safe to show in a terminal or a web page.
 //!
-//! Callers: the readers of logs in `state` and `api`. The result is valid UTF-8 without control characters, except newline,
-//! tab and complete colour codes. It can therefore not move the cursor, set the title or write to the clipboard.
+//! The result is valid UTF-8 without control characters, except newline, tab and complete colour codes. So it cannot
+//! move the cursor, set the title or write to the clipboard.
 
 const ESC: u8 = 0x1b;
 const BEL: u8 = 0x07;
-/// An escape sequence that has not ended after so many bytes is shown as text.
+/// An escape sequence that has not ended after this many bytes is shown as text.
 const SEQUENCE_MAX: usize = 2_048;
-/// Longer colour codes are removed.
+/// Maximum length of a colour code in bytes. Longer codes are removed.
 const COLOUR_MAX: usize = 64;
 
 /// Whether colour codes (SGR sequences) stay in the text.

@@ -1,4 +1,4 @@
-//! The reader for every text file that a user supplies: requests, manifests, configuration, tokens, secrets and certificates.
+//! Reads the text files that users supply: requests, manifests, configuration, tokens, secrets and certificates.
 //!
 //! Invariants:
 //! 1. A byte order mark, CRLF line ends and UTF-16 (which Windows PowerShell writes for `>`) do not change the result.
@@ -61,7 +61,7 @@ pub fn read_bytes(source: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The lines of a file of any size that are not blank, each with its number. Bytes that are not UTF-8 become U+FFFD.
+/// Returns the non-blank lines of a file of any size, with their line numbers. Invalid UTF-8 becomes U+FFFD.
 ///
 /// # Errors
 /// The source cannot be read, or is not text.
@@ -98,8 +98,8 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     Ok(text.trim_start_matches(MARK).replace("\r\n", "\n"))
 }
 
-/// Converts UTF-16 to UTF-8, and leaves other bytes as they are, for readers that judge each line by itself. A UTF-8 byte order
-/// mark stays.
+/// Converts UTF-16 to UTF-8 and leaves other input unchanged, for callers that validate each line separately. A UTF-8
+/// byte order mark is kept.
 ///
 /// # Errors
 /// The contents are UTF-32, damaged UTF-16, or UTF-16 without a byte order mark.
@@ -135,7 +135,7 @@ enum Encoding {
     Utf8,
     Utf16Little,
     Utf16Big,
-    /// With its name for `iconv`.
+    /// An unsupported encoding, with the name that `iconv` uses for it.
     Unsupported(&'static str),
 }
 

@@ -1,8 +1,8 @@
-//! The closed lists of words that requests, answers, commands and stored rows share.
+//! Defines the enums shared by requests, responses, commands and stored rows. A value is a string in JSON and a variant
+//! index in records. `model` and `wire` re-export the enums that they use.
 //!
-//! Purpose: one definition of each. In JSON a value is its word, in a record its number and its Rust name. Callers: `rule` and
-//! `model`, which store them, and `wire`, which shows them; each gives on the ones that belong to it.
-//! Invariants: those of [`crate::record`], so new values go last; a word never changes.
+//! Invariants: the enums follow the rules of [`crate::record`], so new values go last. A value's JSON string never
+//! changes.
 
 mod control;
 pub mod managed;
@@ -35,7 +35,7 @@ words! {
 
     /// How a cron expression is read.
     enum Dialect = Unix {
-        /// Five fields, six with seconds in front, seven with a year behind; weekday 0 and 7 are Sunday.
+        /// Five fields, six with leading seconds, or seven with a trailing year. Weekdays 0 and 7 are Sunday.
         Unix: "unix",
         /// Seconds first, optional year, weekday 1 is Sunday, exactly one day field is `?`.
         Quartz: "quartz",
@@ -53,29 +53,29 @@ words! {
 
     /// What happens to a run whose local time is skipped by a daylight saving change.
     enum DstGap = RunAfter {
-        /// It runs once at the end of the gap.
+        /// The job runs once at the end of the gap.
         RunAfter: "run_after",
-        /// It moves later by the length of the gap.
+        /// The run moves later by the length of the gap.
         Shift: "shift",
-        /// It is lost and recorded as such.
+        /// The run is skipped, and the skip is recorded.
         Skip: "skip",
     }
 
     /// Which run fires when a daylight saving change makes a local time occur twice.
     enum DstOverlap = First {
-        /// The earlier one.
+        /// Fires the first time that the local time occurs.
         First: "first",
-        /// The later one.
+        /// Fires the second time that the local time occurs.
         Second: "second",
-        /// Both.
+        /// Fires both times.
         Both: "both",
     }
 
     /// Where an occurrence on an excluded date moves.
     enum Roll {
-        /// It runs on the next included day, at the same local time.
+        /// The job runs on the next included day, at the same local time.
         Next: "next",
-        /// It runs on the previous included day, at the same local time.
+        /// The job runs on the previous included day, at the same local time.
         Previous: "previous",
     }
 
@@ -83,7 +83,7 @@ words! {
     enum Misfire = FireLatest {
         /// No missed occurrence runs.
         Skip: "skip",
-        /// The newest one runs.
+        /// Only the latest missed occurrence runs.
         FireLatest: "fire_latest",
         /// All missed occurrences run, up to a limit.
         FireAll: "fire_all",
@@ -91,7 +91,7 @@ words! {
 
     /// What to do with a one-time instant that is already past.
     enum PastPolicy = Run {
-        /// Run it now.
+        /// Run the job immediately.
         Run: "run",
         /// Reject the request.
         Reject: "reject",
@@ -99,9 +99,9 @@ words! {
 
     /// Whether a queue first shares its workers fairly among tenants, or first serves the highest priority.
     enum QueueOrder = FairFirst {
-        /// Tenants share by weight, then priority inside each.
+        /// Tenants share the workers by weight; priority orders the jobs within each tenant.
         FairFirst: "fair_first",
-        /// Priority over all tenants, then fair inside each priority.
+        /// The highest priority goes first across all tenants; tenants share the workers within each priority.
         PriorityFirst: "priority_first",
     }
 
@@ -132,17 +132,17 @@ words! {
         ResumeSchedules: "resume_schedules",
         /// Deletes schedules.
         DeleteSchedules: "delete_schedules",
-        /// Runs the nominal times of a past range of a schedule.
+        /// Runs a schedule's occurrences for a past period.
         Backfill: "backfill",
         /// Changes settings of schedules.
         UpdateSchedules: "update_schedules",
-        /// Deletes a tenant with all that it has.
+        /// Deletes a tenant and all its data.
         DeleteTenant: "delete_tenant",
     }
 
     /// How a leased execution is cancelled.
     enum CancelMode = Request {
-        /// The worker is told on its next renewal.
+        /// The worker is asked to stop when it next renews the lease.
         Request: "request",
         /// The lease ends at once.
         Now: "now",
@@ -154,15 +154,15 @@ words! {
         Waiting: "waiting",
         /// Due and waiting for a lease, in the ready queue or parked by its concurrency key.
         Ready: "ready",
-        /// A worker has it.
+        /// A worker holds a lease on the execution.
         Leased: "leased",
         /// Waits for its next attempt.
         BackingOff: "backing_off",
-        /// Final: done.
+        /// Final: completed successfully.
         Succeeded: "succeeded",
         /// Final: cancelled.
         Cancelled: "cancelled",
-        /// Final: out of attempts, or failed for good.
+        /// Final: out of attempts, or failed permanently.
         DeadLettered: "dead_lettered",
         /// Final: not started in time.
         Expired: "expired",
@@ -170,13 +170,13 @@ words! {
 
     /// Why an execution was created.
     enum Cause = Submitted {
-        /// Its occurrence came.
+        /// A scheduled time arrived.
         Due: "due",
-        /// Its occurrence was caught up after a gap.
+        /// A missed scheduled time was caught up.
         CatchUp: "catch_up",
-        /// An operator asked for a past range.
+        /// An operator requested runs for a past period.
         Backfill: "backfill",
-        /// Fired by hand.
+        /// A user triggered the schedule manually.
         Triggered: "triggered",
         /// Submitted directly.
         Submitted: "submitted",
@@ -192,7 +192,7 @@ words! {
     enum RunIf = Succeeded {
         /// All succeeded.
         Succeeded: "succeeded",
-        /// All ended, and one at least is a dead letter or expired.
+        /// All ended, and at least one was dead-lettered or expired.
         Failed: "failed",
         /// All ended, in whatever way.
         Ended: "ended",
@@ -200,17 +200,17 @@ words! {
 
     /// What happens to an execution whose `run_if` can no longer be met.
     enum Otherwise = Cancel {
-        /// It is cancelled.
+        /// The execution is cancelled.
         Cancel: "cancel",
-        /// It becomes a dead letter, which can be replayed.
+        /// The execution becomes a dead letter, which can be replayed.
         DeadLetter: "dead_letter",
     }
 
     /// How a circuit breaker is controlled.
     enum BrakeMode = Automatic {
-        /// It engages and releases according to the outcomes of attempts.
+        /// The circuit breaker engages and releases according to the outcomes of attempts.
         Automatic: "automatic",
-        /// It is engaged until somebody sets another mode.
+        /// The circuit breaker stays engaged until a user sets another mode.
         Manual: "manual",
         /// The circuit breaker is disabled.
         Off: "off",
@@ -234,7 +234,7 @@ words! {
         DeadLettered: "dead_lettered",
         /// An execution became a dead letter, or expired.
         Failed: "failed",
-        /// Nominal times did not run: overlap, misfire or a quota.
+        /// Scheduled times were skipped because of an overlap, a misfire or a quota.
         Skipped: "skipped",
         /// A schedule has paused itself.
         PausedItself: "paused_itself",
@@ -252,9 +252,9 @@ words! {
 
     /// How an attempt ended.
     enum AttemptOutcome {
-        /// Reported complete.
+        /// The worker reported success.
         Succeeded: "succeeded",
-        /// Reported failed.
+        /// The worker reported failure.
         Failed: "failed",
         /// Released by the worker; does not count as an attempt.
         Released: "released",
@@ -270,15 +270,15 @@ words! {
         TotalTimeout: "total_timeout",
         /// Cancelled with `mode: now`.
         Cancelled: "cancelled",
-        /// Taken away by an operator.
+        /// An operator revoked the lease.
         Revoked: "revoked",
     }
 
     /// Why an execution finished.
     enum FinalReason {
-        /// Reported complete.
+        /// The worker reported success.
         Completed: "completed",
-        /// Cancelled while not leased, or by `mode: now`, or after a request.
+        /// The execution was cancelled: while not leased, with `mode: now`, or after its worker was asked to stop.
         CancelRequested: "cancel_requested",
         /// Attempts used up.
         AttemptsExhausted: "attempts_exhausted",
@@ -292,7 +292,7 @@ words! {
         StartTimeout: "start_timeout",
         /// `timeouts.total` was reached.
         TotalTimeout: "total_timeout",
-        /// Its tenant or schedule was removed with it.
+        /// The execution was removed together with its tenant or schedule.
         Removed: "removed",
         /// The executions in its `after` did not end as `run_if` asks.
         DependencyUnmet: "dependency_unmet",
@@ -302,19 +302,19 @@ words! {
     enum LostReason {
         /// The lease expired, its start was not confirmed, or the claim response was not delivered.
         LeaseExpired: "lease_expired",
-        /// `timeouts.attempt`.
+        /// `timeouts.attempt` was reached.
         AttemptTimeout: "attempt_timeout",
-        /// `timeouts.total`.
+        /// `timeouts.total` was reached.
         TotalTimeout: "total_timeout",
-        /// Cancelled.
+        /// The execution was cancelled.
         Cancelled: "cancelled",
         /// An operator revoked the lease.
         Revoked: "revoked",
-        /// The worker gave it back before.
+        /// The worker already released the lease.
         Released: "released",
-        /// The worker reported failure before.
+        /// The worker already reported failure.
         Failed: "failed",
-        /// The worker reported success before.
+        /// The worker already reported success.
         Succeeded: "succeeded",
         /// No such lease is known.
         Unknown: "unknown",
@@ -322,11 +322,11 @@ words! {
 
     /// Why a scheduled time did not run.
     enum SkipReason {
-        /// The schedule, or what it belongs to, was paused.
+        /// The schedule, or a scope that contains it, was paused.
         Paused: "paused",
-        /// An execution of it was open.
+        /// An earlier execution of the schedule was still open.
         Overlap: "overlap",
-        /// Too late, by its misfire policy.
+        /// The time was missed, and the misfire policy dropped it.
         Misfire: "misfire",
         /// The local date is excluded.
         Calendar: "calendar",
@@ -334,13 +334,13 @@ words! {
         DstGap: "dst_gap",
         /// A quota rejected the execution.
         Quota: "quota",
-        /// An edit dropped it.
+        /// An edit of the schedule dropped the time.
         Superseded: "superseded",
     }
 }
 
 impl ExecutionState {
-    /// Whether nothing can change it any more.
+    /// Whether this is a final state, which never changes again.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(

@@ -1,8 +1,8 @@
-//! Little-endian fields one after another: the frame of every log record and peer message.
+//! Writes and reads sequences of little-endian fields, which frame every log record and peer message.
 //!
-//! Purpose: a writer and a reader that never panic and never allocate more than the input holds.
-//! Callers: `store::log`, `raft`.
-//! Invariants: [`Reader`] answers [`Fault::Corrupt`] for anything short, long or out of range.
+//! Invariants:
+//! 1. The writer and reader never panic, and never allocate more than the size of the input.
+//! 2. [`Reader`] returns [`Fault::Corrupt`] for input that is too short, too long or out of range.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// An empty buffer with room for `capacity` bytes.
+    /// Creates a writer with `capacity` bytes preallocated.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
@@ -23,48 +23,48 @@ impl Writer {
         }
     }
 
-    /// One byte.
+    /// Appends one byte.
     pub fn u8(&mut self, value: u8) {
         self.buffer.push(value);
     }
 
-    /// Zero or one.
+    /// Appends a boolean as the byte 0 or 1.
     pub fn bool(&mut self, value: bool) {
         self.buffer.push(u8::from(value));
     }
 
-    /// Two bytes.
+    /// Appends a little-endian `u16`.
     pub fn u16(&mut self, value: u16) {
         self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Four bytes.
+    /// Appends a little-endian `u32`.
     pub fn u32(&mut self, value: u32) {
         self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Eight bytes.
+    /// Appends a little-endian `u64`.
     pub fn u64(&mut self, value: u64) {
         self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// A count, as four bytes; saturates, so that the reader refuses what does not fit.
+    /// Appends a count as a `u32`. A count that is too large saturates, so the reader rejects it.
     pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).unwrap_or(u32::MAX));
     }
 
-    /// Length and bytes.
+    /// Appends a length-prefixed byte string.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Length and UTF-8 bytes.
+    /// Appends a length-prefixed UTF-8 string.
     pub fn text(&mut self, text: &str) {
         self.bytes(text.as_bytes());
     }
 
-    /// What was written so far.
+    /// The bytes written so far.
     #[must_use]
     pub fn written(&self) -> &[u8] {
         &self.buffer
@@ -77,7 +77,7 @@ impl Writer {
     }
 }
 
-/// Takes fields from a buffer without copying what they carry.
+/// Reads fields from a buffer without copying their contents.
 #[derive(Clone, Debug)]
 pub struct Reader {
     rest: Bytes,
@@ -85,7 +85,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads `input`; `what` names it in errors.
+    /// Creates a reader for `input`. `what` describes the input in error messages.
     #[must_use]
     pub fn new(input: Bytes, what: &'static str) -> Self {
         Self { rest: input, what }
@@ -95,7 +95,7 @@ impl Reader {
         Fault::corrupt(format!("{}: the stored data ends too early", self.what))
     }
 
-    /// An error that names the input.
+    /// Creates a [`Fault::Corrupt`] from the input's description and the reason `why`.
     #[must_use]
     pub fn bad(&self, why: &str) -> Fault {
         Fault::corrupt(format!("{}: {why}", self.what))
@@ -111,18 +111,18 @@ impl Reader {
         Ok(head)
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`], as every method here.
+    /// [`Fault::Corrupt`] if the input ends early.
     pub fn u8(&mut self) -> Result<u8, Fault> {
         self.take::<1>().map(u8::from_le_bytes)
     }
 
-    /// Zero or one, nothing else.
+    /// Reads a boolean.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the byte is missing, or is neither 0 nor 1.
     pub fn bool(&mut self) -> Result<bool, Fault> {
         match self.u8()? {
             0 => Ok(false),
@@ -131,34 +131,35 @@ impl Reader {
         }
     }
 
-    /// Two bytes.
+    /// Reads a little-endian `u16`.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the input ends early.
     pub fn u16(&mut self) -> Result<u16, Fault> {
         self.take::<2>().map(u16::from_le_bytes)
     }
 
-    /// Four bytes.
+    /// Reads a little-endian `u32`.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the input ends early.
     pub fn u32(&mut self) -> Result<u32, Fault> {
         self.take::<4>().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a little-endian `u64`.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the input ends early.
     pub fn u64(&mut self) -> Result<u64, Fault> {
         self.take::<8>().map(u64::from_le_bytes)
     }
 
-    /// A count of items that take at least `item_min` bytes each, so that a lie cannot reserve memory.
+    /// Reads a count of items that take at least `item_min` bytes each.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the items cannot fit in the remaining input, so a corrupt count cannot cause a large
+    /// allocation.
     pub fn count(&mut self, item_min: usize) -> Result<usize, Fault> {
         let count = self.u32()? as usize;
         if count.saturating_mul(item_min) > self.rest.len() {
@@ -167,10 +168,10 @@ impl Reader {
         Ok(count)
     }
 
-    /// Length and bytes, sharing the input's memory.
+    /// Reads a length-prefixed byte string. The result shares the input's memory.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the input ends early.
     pub fn bytes(&mut self) -> Result<Bytes, Fault> {
         let len = self.count(1)?;
         let bytes = self.rest.slice(..len);
@@ -178,25 +179,25 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Length and UTF-8 bytes.
+    /// Reads a length-prefixed string.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if the input ends early or is not UTF-8.
     pub fn text(&mut self) -> Result<String, Fault> {
         let bytes = self.bytes()?;
         String::from_utf8(bytes.to_vec()).map_err(|_| self.bad("text is not UTF-8"))
     }
 
-    /// Bytes not read yet.
+    /// Number of bytes not read yet.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// Refuses trailing bytes.
+    /// Checks that the whole input has been read.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`].
+    /// [`Fault::Corrupt`] if there are trailing bytes.
     pub fn end(self) -> Result<(), Fault> {
         if self.rest.is_empty() {
             Ok(())

@@ -1,7 +1,5 @@
-//! How values become bytes, in the log, in the store and between nodes.
-//!
-//! Purpose: the one configuration of bincode, and plain [`fields`]. Callers: `command::codec`, `store`, `raft`, and the
-//! cursors and forwarded calls of `api`. What a kind or version means is said by those who own it.
+//! Provides low-level encodings for the log, the store and messages between nodes: the shared bincode configuration,
+//! and fixed-width [`fields`]. Each caller defines its own kind and version tags.
 
 pub mod fields;
 

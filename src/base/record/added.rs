@@ -1,7 +1,8 @@
-//! What was added to stored and logged types since the first release, and from which feature level on it is written.
+//! Lists the fields, variants and types added to stored and logged data since the first release, each with the feature
+//! level that it needs. The decoder also derives from this list how many fields a type had in format 1.
 //!
-//! Callers: [`super::encode`] (levels), [`super::decode`] (how many fields format 1 had).
-//! Invariant: a row never changes or goes, also when every node in the world is newer: old bytes are read by it.
+//! Invariant: a row is never changed or removed, even after all nodes are upgraded, because old data is decoded with
+//! it.
 
 /// The feature level of everything that has no row in [`ADDED`].
 pub const FIRST_LEVEL: u16 = 1;
@@ -17,7 +18,7 @@ pub struct Added {
     pub variant: &'static str,
     /// Index of the first new field; 0 if the whole struct or variant is new.
     pub from: u8,
-    /// Feature level of the cluster from which on it may be written.
+    /// Minimum cluster feature level at which the addition may be written.
     pub level: u16,
 }
 

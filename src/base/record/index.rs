@@ -1,21 +1,21 @@
-//! The additions, found by name without a walk over all of them.
+//! Looks up rows of `ADDED` by type name in a hash table. The encoder needs the feature level of every struct and
+//! variant that it writes, and the list grows with each release, so a linear search would be too slow.
 //!
-//! Purpose: every struct and variant that is written asks for its level, and the list grows with each release. Callers:
-//! [`super::write`]. Invariant: [`Index::level`] is [`added::level`] of the same rows.
+//! Invariant: [`LevelIndex::level`] returns the same result as [`added::level`] for the same rows.
 
 use super::added::{self, Added, FIRST_LEVEL};
 
 const BUCKETS: usize = 2_048;
 
-/// A hash table that is made while compiling; `ROWS` is the number of rows.
+/// A hash table built at compile time; `ROWS` is the number of rows.
 pub(super) struct Table<const ROWS: usize> {
-    /// By bucket.
+    /// The rows, sorted by hash bucket.
     rows: [Added; ROWS],
-    /// Where each bucket begins, and the last one ends.
+    /// The offset in `rows` of each bucket, followed by the end of the last bucket.
     starts: [u16; BUCKETS + 1],
 }
 
-/// A [`Table`] of any size.
+/// A borrowed view of a [`LevelTable`] of any size.
 #[derive(Clone, Copy)]
 pub(super) struct Index<'a> {
     rows: &'a [Added],
@@ -25,7 +25,8 @@ pub(super) struct Index<'a> {
 impl<const ROWS: usize> Table<ROWS> {
     pub(super) const fn new(added: &[Added]) -> Self {
         let (mut rows, mut starts) = ([added[0]; ROWS], [0; BUCKETS + 1]);
-        // A counting sort: sizes, then ends, which fall to the starts as the rows are placed.
+        // Counting sort: count each bucket's rows, sum the counts into end offsets, then decrement each offset while
+        // placing rows, which leaves the start offsets.
         let mut at = 0;
         while at < ROWS {
             starts[bucket(added[at].to, added[at].variant)] += 1;
@@ -59,7 +60,8 @@ impl<'a> Index<'a> {
         self.rows
     }
 
-    /// The level that `count` fields of a struct or variant need. Inlined, the bucket is a constant.
+    /// The feature level that `count` fields of a struct or variant need. Inlining makes the bucket a compile-time
+    /// constant.
     #[inline(always)]
     pub(super) fn level(self, to: &str, variant: &str, count: u8) -> u16 {
         let bucket = bucket(to, variant);

@@ -1,9 +1,9 @@
-//! Whole numbers of variable length, as bincode writes them: small ones take one byte, none more than nine.
+//! Encodes variable-length integers as bincode does, in one to nine bytes.
 //!
-//! Callers: [`super::write`], [`super::read`]. Layout: up to 250 the number itself in one byte; else 251, 252 or 253 and the
-//! number in two, four or eight bytes, little-endian. Signed numbers are folded first (0, -1, 1, -2 … are 0, 1, 2, 3 …).
+//! A number up to 250 is a single byte. A larger one is the marker 251, 252 or 253, followed by two, four or eight
+//! little-endian bytes. Signed numbers are zigzag-encoded first (0, -1, 1, -2 … become 0, 1, 2, 3 …).
 
-/// Largest number that is a byte of its own.
+/// Largest number that is encoded as a single byte.
 const BYTE_MAX: u64 = 250;
 const TWO: u8 = 251;
 const FOUR: u8 = 252;
@@ -30,7 +30,7 @@ fn put_wide(out: &mut Vec<u8>, value: u64) {
     }
 }
 
-/// Takes a number from the front of `input`; `None` if it ends early or begins with a byte that no number begins with.
+/// Reads a number from the front of `input`. Returns `None` if the input ends early or the first byte is invalid.
 #[inline]
 pub(super) fn take(input: &mut &[u8]) -> Option<u64> {
     let (first, rest) = input.split_first()?;
@@ -53,13 +53,13 @@ fn wide<const N: usize>(input: &mut &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(word))
 }
 
-/// Folds a signed number, so that small ones stay short on both sides of zero.
+/// Zigzag-encodes a signed number, so that small positive and negative numbers both stay short.
 #[inline]
 pub(super) const fn fold(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
-/// Undoes [`fold`].
+/// Reverses [`zigzag_encode`].
 #[inline]
 pub(super) const fn unfold(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()

@@ -1,39 +1,42 @@
-//! Records: the bytes of everything that is stored or logged, made so that types can grow.
+//! Implements the record format, the serde encoding of everything that is stored or logged.
 //!
-//! Purpose: a serde format in which a struct may get new fields while its old bytes stay readable, and in which two
-//! builds write the same bytes as long as the new fields are not used. It needs no attribute and no macro: serde's derive
-//! says where a struct begins and what it is called. Callers: `store::value` and `command::codec`, which put kind and
-//! format in front.
+//! A struct can gain fields while its old data stays readable, and two releases write the same bytes as long as the new
+//! fields are unused. Types need no attribute or macro, because serde's derive reports each struct's start and name.
+//! Callers prefix a record with its kind and format number.
 //!
-//! # The format (2)
-//! Bincode 1.3 with numbers of variable length, and one thing more. Whole numbers, lengths and variants are
-//! [short when small](int); a `u8` or `bool` is one byte, an `Option` a byte 0 or 1, text and bytes have their length in
-//! front, lists and maps their count, tuples and arrays nothing. A struct, or a variant with named fields, is one byte with the number of fields that follow, then the fields.
-//! **Fields at its end whose bytes are all zero are left out.** What is left out is read as zeros: `None`, 0, `false`, an
-//! empty text or list, the first variant of an enum. So
-//! - a struct that does not use its newest fields has the bytes that an older build gives it;
-//! - more fields than this build knows were written by a newer one. They are never skipped: the answer is
-//!   [`Fault::UnknownFormat`], as for an unknown variant.
+//! # Format 2
+//! The format is bincode 1.3 with variable-length integers, plus field counts. Integers, lengths and variant indexes
+//! are [varints](varint). A `u8` or `bool` is one byte, and an `Option` starts with the byte 0 or 1. Strings, bytes,
+//! lists and maps have a length prefix; tuples and arrays have none. A struct, or a variant with named fields, is a
+//! one-byte field count followed by the fields.
 //!
-//! Format 1 is bincode 1.3 with fixed-width integers: no numbers of fields. It is read for ever and written no more.
+//! **Trailing fields whose bytes are all zero are omitted.** Omitted fields are read as zeros: `None`, 0, `false`, an
+//! empty string or list, or the first variant of an enum. As a result:
+//! - A struct that does not use its newest fields has the same bytes as in an older release.
+//! - A struct with more fields than this build knows was written by a newer release. The extra fields are never
+//!   skipped: decoding returns [`Fault::UnknownFormat`], as for an unknown variant.
+//!
+//! Format 1 is bincode 1.3 with fixed-width integers and no field counts. It is no longer written, but stays readable.
 //!
 //! # Rules for types
 //! 1. Fields and variants are only appended; none is moved, renamed, retyped or removed.
-//! 2. Zeros in a new field mean "as before". Where 0 means something else, the field is an `Option`.
-//! 3. What is new has a row in [`ADDED`]: from it follow how many fields format 1 had, and the level below.
-//! 4. No `flatten`, `untagged` or `skip_serializing_if`; no floats, `char`, 128-bit numbers or `()`: those are refused.
-//!    `serde_bytes` changes speed, not bytes; `transparent` and one-field tuple structs are what they hold.
+//! 2. Zero in a new field must mean the previous behaviour. If 0 has another meaning, use an `Option`.
+//! 3. Every addition has a row in [`ADDED`], which gives its feature level and the type's field count in format 1.
+//! 4. Do not use `flatten`, `untagged` or `skip_serializing_if`. Floats, `char`, 128-bit numbers and `()` are rejected.
+//!    `serde_bytes` affects only speed. `transparent` and one-field tuple structs are encoded as their content.
 //!
-//! `tests/golden/shapes.txt` lists every released type with its fields, and `shapes3.txt` what was added since; a test compares
-//! the types with both.
+//! `tests/golden/shapes.txt` lists every released type with its fields, and `shapes3.txt` lists later additions. A test
+//! compares the types with both files.
 //!
-//! # Levels
-//! During a rolling upgrade some members cannot read what is new. So [`encode`] says which *feature level* its bytes
-//! need: the highest of the rows in [`ADDED`] that they use, [`FIRST_LEVEL`] if none. The level of the cluster is
-//! replicated state: members tell each other the highest level that they read ([`level`]), the leader raises the
-//! cluster's by a command once all members do, and until then it refuses a command that needs more instead of writing it.
-//! Apply sees the same level in the state, so it fills a new field of a row only from then on, on every node in the same
-//! entry. A level never falls: rows written under it stay, and a node that cannot read them is refused by the others.
+//! # Feature levels
+//! During a rolling upgrade, some members cannot read new data. So [`encode`] returns the *feature level* that its
+//! output needs: the highest level of the [`ADDED`] rows that it uses, or [`FIRST_LEVEL`] if it uses none.
+//!
+//! The cluster's level is replicated state. Members report the highest level that they can read ([`level`]), and the
+//! leader raises the cluster's level with a command once all members support it. Until then, the leader rejects
+//! commands that need a higher level. The state machine reads the same level, so every node starts to fill a new field
+//! at the same log entry. The level never decreases, because rows written at that level remain. A node that cannot read
+//! them is rejected by the others.
 
 mod added;
 mod index;
@@ -55,27 +58,27 @@ use crate::fault::Fault;
 pub use added::{ADDED, Added, FIRST_LEVEL, LEVEL};
 pub use rehearsal::level;
 
-/// The format that is written: the first byte of a value or a batch.
+/// The format number that this build writes, as the first byte of a stored value or command batch.
 pub const FORMAT: u8 = Format::Counted as u8;
-/// Deepest nesting of structs and enums, so that no bytes can exhaust the stack.
+/// Maximum nesting depth of structs and enums, so that no input can overflow the stack.
 const DEPTH_MAX: u8 = 64;
-/// Most fields of a struct. Larger first bytes are kept for later.
+/// Maximum number of fields in a struct. Larger values of the count byte are reserved.
 const FIELDS_MAX: usize = 127;
 
-/// How bytes are laid out.
+/// A version of the record format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Bincode 1.3 with fixed-width integers: structs without their number of fields.
+    /// Bincode 1.3 with fixed-width integers. Structs have no field count.
     Fixed = 1,
-    /// Structs with their number of fields.
+    /// The current format, in which each struct starts with its field count.
     Counted = 2,
 }
 
 impl Format {
-    /// The format with this number; `what` names the bytes in the fault.
+    /// Parses a format number. `what` describes the data in the error message.
     ///
     /// # Errors
-    /// [`Fault::UnknownFormat`] for one of a newer build.
+    /// [`Fault::UnknownFormat`] if this build does not know the format.
     pub fn from_byte(byte: u8, what: &str) -> Result<Self, Fault> {
         match byte {
             1 => Ok(Self::Fixed),
@@ -85,10 +88,10 @@ impl Format {
     }
 }
 
-/// Appends the bytes of `value` to `out`, in the format of [`FORMAT`]. Answers the feature level that a reader needs.
+/// Appends `value` to `out`, encoded in [`FORMAT`]. Returns the feature level that a reader needs.
 ///
 /// # Errors
-/// [`Error`] for a type that breaks the rules above; `out` then ends in half a value.
+/// [`Error`] if the type breaks this module's rules for types; `out` then ends with a partial value.
 pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<u16, Error> {
     write::encode(value, out, rehearsal::added())
 }
@@ -104,11 +107,11 @@ pub fn encode_without_level<T: Serialize + ?Sized>(
     write::encode_from(u16::MAX, value, out, rehearsal::added()).map(drop)
 }
 
-/// Reads a value that takes all of `bytes`. Memory is bounded by their number: a length is believed only as far as bytes
-/// follow it.
+/// Decodes a value that fills all of `bytes`. Lengths are checked against the remaining input, so memory use is limited
+/// by the input's size.
 ///
 /// # Errors
-/// [`Error`], which tells bytes of a newer build from broken ones.
+/// [`Error`], which distinguishes data of a newer release from corrupt data.
 pub fn decode<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, Error> {
     read::decode(format, bytes, rehearsal::added().rows())
 }
@@ -121,7 +124,7 @@ pub struct Error(Box<Reason>);
 enum Reason {
     /// A field or variant that this build does not know.
     Newer(String),
-    /// Anything else.
+    /// Corrupt data, or a type that the format does not support.
     Broken(String),
 }
 
@@ -136,7 +139,7 @@ impl Error {
         Self(Box::new(Reason::Broken(what.into())))
     }
 
-    /// As a fault of `what` was read.
+    /// Converts the error to a [`Fault`]. `what` describes the data that was being read.
     #[must_use]
     pub fn into_fault(self, what: &str) -> Fault {
         match *self.0 {

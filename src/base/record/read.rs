@@ -1,7 +1,9 @@
-//! Reading records: the serde deserializer, for both formats.
+//! Implements the serde deserializer for both record formats.
 //!
-//! Callers: [`super::decode`]. Invariants: a length is believed only as far as bytes follow it (everything in a list takes
-//! at least one); nesting has a bound; a struct always yields all its fields, those that are not there from zeros.
+//! Invariants:
+//! 1. A length is accepted only if that many bytes remain (every list item takes at least one byte).
+//! 2. Nesting depth is limited.
+//! 3. A struct always yields all its fields; omitted fields are decoded from zeros.
 
 mod parts;
 
@@ -11,7 +13,7 @@ use super::added::{self, Added};
 use super::{DEPTH_MAX, Error, Format, int, rehearsal};
 use parts::{Fields, Items, Variant, newer_variant};
 
-/// What the fields that a struct leaves out are read from: a number takes one byte, an array one an item.
+/// The input from which a struct's omitted fields are decoded. A number uses one byte, and an array one byte per item.
 static ZEROS: [u8; 4_096] = [0; 4_096];
 
 pub(super) fn decode<T: DeserializeOwned>(
@@ -91,7 +93,7 @@ impl<'de> Reader<'de, '_> {
         }
     }
 
-    /// A whole number, which has `N` bytes in format 1.
+    /// Reads an integer, which takes `N` bytes in format 1.
     #[inline(always)]
     fn number<const N: usize>(&mut self) -> Result<u64, Error> {
         if self.format == Format::Fixed {
@@ -104,7 +106,7 @@ impl<'de> Reader<'de, '_> {
         int::take(&mut self.input).ok_or_else(short)
     }
 
-    /// The length of a text, list or map.
+    /// Reads the length of a string, list or map.
     #[inline(always)]
     fn length(&mut self) -> Result<usize, Error> {
         let length = self.number::<8>()?;
@@ -127,7 +129,7 @@ impl<'de> Reader<'de, '_> {
         Ok(depth)
     }
 
-    /// How many of its `known` fields a struct or variant has here.
+    /// Returns how many of the `known` fields of a struct or variant are present in the input.
     #[inline(always)]
     fn present(&mut self, to: &str, variant: &str, known: usize) -> Result<usize, Error> {
         if self.format == Format::Fixed {
@@ -162,7 +164,7 @@ impl<'de> Reader<'de, '_> {
             present,
             after: &mut after,
         };
-        // Handed on as it is: taking it out of its `Result` would copy it.
+        // Return the `Result` unchanged: unwrapping it with `?` would copy the value.
         let value = visitor.visit_seq(fields);
         if let Some((input, format)) = after {
             self.input = input;
@@ -351,7 +353,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
     }
 }
 
-/// A signed number of `BITS` bits: folded, or as it was stored in format 1.
+/// Decodes a signed number of `BITS` bits: zigzag in format 2, two's complement in format 1.
 const fn signed<const BITS: u32>(value: u64, format: Format) -> i64 {
     match format {
         Format::Counted => int::unfold(value),

@@ -1,25 +1,27 @@
-//! The next release, played by this one, so that a rolling upgrade can be tested with a single program.
+//! Simulates the next release, so that a rolling upgrade can be tested with a single binary.
 //!
-//! Purpose: a process that plays [`Build::After`] reads one feature level more than [`LEVEL`], and one that plays
-//! [`Build::Before`] does not know what that level brings: a field that in truth is there already ([`NEXT`]).
-//! Callers: the hidden flag `--rehearse-upgrade` of `punctual serve`, once, before anything is read. Never for data that
-//! is to be kept: a cluster that was raised to a level that no release has yet would take the next release for older.
+//! A process that simulates [`Build::After`] supports one feature level more than [`LEVEL`]. A process that simulates
+//! [`Build::Before`] pretends not to know the field of that level ([`NEXT`]), which in fact already exists. The hidden
+//! flag `punctual serve --rehearse-upgrade` selects the build once, before any data is read.
+//!
+//! Never use this with data that must be kept: the cluster ends up at an unreleased feature level, and would mistake
+//! the real next release for an older one.
 
 use std::sync::OnceLock;
 
 use super::added::{ADDED, Added, LEVEL};
 use super::index::{Index, Table};
 
-/// Which side of the upgrade a process plays.
+/// Which side of the upgrade a process simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
     /// This release.
     Before,
-    /// The next one.
+    /// The next release.
     After,
 }
 
-/// `pause_after_failures`, as if the next release had brought it.
+/// Treats the field `pause_after_failures` as an addition of the next release.
 const NEXT: Added = Added {
     to: "ScheduleSpec",
     variant: "",
@@ -38,12 +40,12 @@ static WITH_NEXT: Table<{ ADDED.len() + 1 }> = {
 
 static PLAYED: OnceLock<Build> = OnceLock::new();
 
-/// Plays `build` from now on, for the life of the process.
+/// Simulates `build` for the rest of the process's life. Only the first call has an effect.
 pub fn play(build: Build) {
     let _only_the_first_counts = PLAYED.set(build);
 }
 
-/// The highest feature level that this process reads and writes: [`LEVEL`], unless it plays the next release.
+/// The highest feature level that this process reads and writes: [`LEVEL`], unless it simulates the next release.
 #[must_use]
 pub fn level() -> u16 {
     match PLAYED.get() {
@@ -52,7 +54,7 @@ pub fn level() -> u16 {
     }
 }
 
-/// Every addition that may be written.
+/// The index of format additions, including [`NEXT`] during a simulated upgrade.
 #[inline]
 pub(super) fn added() -> Index<'static> {
     match PLAYED.get() {

@@ -1,6 +1,6 @@
-//! [`Bytes`] in a record: `#[serde(with = "punctual_base::record::shared")]` on the field.
+//! Serializes [`Bytes`] fields in records. Use it with `#[serde(with = "punctual_base::record::shared")]`.
 //!
-//! Callers: log entries and messages between nodes. The same bytes as a `Vec<u8>`, copied at once instead of one by one.
+//! The encoding equals that of a `Vec<u8>`, but the bytes are copied in one block instead of one by one.
 
 use std::fmt;
 
@@ -8,18 +8,18 @@ use bytes::Bytes;
 use serde::de::{Deserializer, Error, Visitor};
 use serde::ser::Serializer;
 
-/// Writes them.
+/// Serializes `bytes` as one block.
 ///
 /// # Errors
-/// Those of the serializer.
+/// Any error of the serializer.
 pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
-/// Reads them.
+/// Deserializes a block of bytes into a new [`Bytes`].
 ///
 /// # Errors
-/// Those of the deserializer.
+/// Any error of the deserializer.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     struct Copied;
 

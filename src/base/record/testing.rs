@@ -1,7 +1,7 @@
-//! Made-up values of any type that serde's derive can read, and a description of such types.
+//! Generates random values of any type that derives `Deserialize`, and describes the layout of such types. Tests
+//! compare the descriptions of all stored and logged types with `tests/golden/shapes.txt`.
 //!
-//! Callers: tests here, and those that hold all stored and logged types to `tests/golden/shapes.txt`. It is a deserializer
-//! without input: whatever a type asks for, it gets, from a seed.
+//! The generator is a deserializer without input, which produces each requested value from a seed.
 
 #![allow(
     clippy::unwrap_used,
@@ -23,31 +23,31 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visit
 use super::added::{self, Added, FIRST_LEVEL};
 use super::{Error, Format, Reason, read};
 
-/// Reads bytes of format 1 as if every field had been there from the first release on.
+/// Decodes format 1 as if every field had existed since the first release.
 ///
 /// # Errors
-/// As [`super::decode`].
+/// The same as [`super::decode`].
 pub fn decode_fixed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     read::decode(Format::Fixed, bytes, &[])
 }
 
-/// A struct (no index), or a variant of an enum with its index.
+/// Identifies a struct or enum variant: (type name, variant index, variant name). A struct has no index.
 type Place = (&'static str, Option<u32>, &'static str);
 
-/// Makes values up.
+/// A deserializer that generates random values for tests.
 #[derive(Debug)]
 pub struct Sampler {
     state: u64,
-    /// Options are there and lists hold one item, so that nothing of a type stays unseen.
+    /// Makes every option `Some` and gives every list one item, so that all parts of a type are visited.
     is_full: bool,
-    /// What was asked for last: the type of a field.
+    /// Description of the type that was generated last.
     seen: String,
     shapes: BTreeMap<Place, Vec<String>>,
     variants: BTreeMap<&'static str, usize>,
 }
 
 impl Sampler {
-    /// Values of all sizes, from `seed`.
+    /// Creates a sampler that generates values of varying size from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Sampler {
         }
     }
 
-    /// Values that show all of their type, for [`Self::shapes`].
+    /// Creates a sampler that fills every option and list, as [`Self::shapes`] needs.
     #[must_use]
     pub fn full() -> Self {
         Self {
@@ -68,19 +68,19 @@ impl Sampler {
         }
     }
 
-    /// A value.
+    /// Generates a value of type `T`.
     ///
     /// # Errors
-    /// For a type with something that has no place in a record.
+    /// The type contains something that the record format does not support.
     pub fn value<'de, T: Deserialize<'de>>(&mut self) -> Result<T, Error> {
         T::deserialize(self)
     }
 
-    /// One line for each struct and variant seen: its name, then its fields with their types; `@` and a feature level
-    /// behind what is not of the first one.
+    /// Describes each struct and variant generated so far in one line: its name, then its fields with their types.
+    /// Additions after the first feature level are followed by `@` and their level.
     ///
     /// # Panics
-    /// If a variant was never seen: more values are needed.
+    /// If some variant was never generated; generate more values first.
     #[must_use]
     pub fn shapes(&self, rows: &[Added]) -> Vec<String> {
         for (name, count) in &self.variants {
@@ -302,7 +302,7 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let count = self.count() * 3;
         let bytes = (0..count).map(|_| self.number(8) as u8).collect();
-        // As a list of bytes: they are written the same way.
+        // Described as a list of bytes, because both have the same encoding.
         self.seen = "[u8]".to_owned();
         visitor.visit_byte_buf(bytes)
     }

@@ -1,4 +1,5 @@
-//! Records over types of these tests alone: growth in both directions, primitives against bincode, hostile bytes.
+//! Tests the record format with test-only types: forward and backward compatibility, agreement with bincode, and
+//! corrupt input.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,7 +13,7 @@ use super::testing::Sampler;
 use super::{Added, Error, Format, added, int, read, write};
 use crate::fault::Fault;
 
-/// Types as an older build has them.
+/// The test types as an older release defines them.
 mod before {
     use super::*;
 
@@ -37,7 +38,8 @@ mod before {
     }
 }
 
-/// The same types after they grew: in the middle of a row, in a variant, by a variant, at the end.
+/// The test types as a newer release defines them, with a new variant and with new fields in a nested struct, in a
+/// variant and at the end.
 mod after {
     use super::*;
 
@@ -151,12 +153,12 @@ fn fixed() -> impl Options + Copy {
     bincode::DefaultOptions::new().with_fixint_encoding()
 }
 
-/// What our bytes are but for the numbers of fields.
+/// Bincode with variable-length integers, which matches the record format except for field counts.
 fn variable() -> impl Options + Copy {
     bincode::DefaultOptions::new()
 }
 
-/// Everything but structs.
+/// Combines all supported types except structs with named fields.
 type Plain = (
     (u8, u16, u32, u64),
     (i8, i16, i32, i64),
@@ -267,7 +269,7 @@ fn numbers_take_few_bytes_and_come_back() {
     assert_eq!([0, -1, 1, -2].map(int::fold), [0, 1, 2, 3]);
 }
 
-/// Everything that a stored type may hold.
+/// A struct with every kind of field that the record format supports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Everything {
     numbers: (u8, u16, u32, u64),
@@ -313,7 +315,7 @@ fn broken_bytes_are_refused_and_never_cost_more_than_their_length() {
                 for flip in [1, 0x80, 0xFF] {
                     let mut bytes = bytes.clone();
                     bytes[at] ^= flip;
-                    // What it reads does not matter; that it ends does.
+                    // The result does not matter; decoding only has to terminate without a panic.
                     drop(read::decode::<Everything>(format, &bytes, &[]));
                 }
             }
@@ -336,7 +338,7 @@ fn nesting_has_a_bound_on_both_sides() {
     let (bytes, _) = encode(&nested(63));
     assert_eq!(decode::<Nested>(&bytes).expect("reads"), nested(63));
     assert!(write::encode(&nested(70), &mut Vec::new(), INDEXED.index()).is_err());
-    // All zeros: the first variant, for ever.
+    // All zeros select the recursive first variant again and again.
     assert!(decode::<Nested>(&vec![0; 100_000]).is_err());
 }
 

@@ -1,7 +1,6 @@
-//! Writing records: the serde serializer.
+//! Implements the serde serializer for records, which writes directly into the caller's buffer.
 //!
-//! Callers: [`super::encode`]. Everything goes straight into the caller's buffer. A struct's first byte is filled in at
-//! its end, when it is known after which field there are only zeros.
+//! A struct's field count is filled in after its fields are written, when the last non-zero field is known.
 
 use serde::Serialize;
 use serde::ser::{
@@ -21,7 +20,8 @@ pub(super) fn encode<T: Serialize + ?Sized>(
     encode_from(FIRST_LEVEL, value, out, added)
 }
 
-/// Returns at least `level`. With `u16::MAX`, no level is looked up.
+/// Encodes `value` and returns the feature level that it needs, but at least `level`. Passing `u16::MAX` skips the
+/// level lookups.
 pub(super) fn encode_from<T: Serialize + ?Sized>(
     level: u16,
     value: &T,
@@ -41,7 +41,7 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     added: Index<'a>,
-    /// The highest that was needed so far.
+    /// The highest feature level needed so far.
     level: u16,
     depth: u8,
 }
@@ -104,7 +104,7 @@ fn refused(what: &str) -> Error {
     Error::broken(format!("a stored record cannot contain {what}"))
 }
 
-/// Nearly every field that is not zero shows it in its first byte: a length, a count, a number.
+/// Whether an encoded field is all zeros. The first byte (a length, count or number) nearly always decides.
 #[inline(always)]
 fn is_zero(bytes: &[u8]) -> bool {
     match bytes {
@@ -119,12 +119,12 @@ struct Fields<'w, 'a> {
     writer: &'w mut Writer<'a>,
     to: &'static str,
     variant: &'static str,
-    /// Where its first field begins; the number of fields stands before it.
+    /// Buffer offset of the first field. The field count is the byte before it.
     start: usize,
-    /// Where the last field that is not all zeros ends.
+    /// Buffer offset of the end of the last non-zero field.
     end: usize,
     written: u8,
-    /// Fields up to that one.
+    /// Number of fields up to and including the last non-zero field.
     used: u8,
 }
 
@@ -200,7 +200,7 @@ impl SerializeStructVariant for Fields<'_, '_> {
     }
 }
 
-/// What follows its count, or needs none, is written one after another.
+/// Implements the serde traits for lists and tuples, whose items are written one after another.
 macro_rules! plain {
     ($($trait:ident::$item:ident)*) => {
         $(impl $trait for &mut Writer<'_> {

@@ -1,11 +1,12 @@
-//! Two readings of one clock: *log time*, which never goes back and measures durations, and *calendar time*, which people see.
+//! Converts between *log time*, which never goes back and measures durations, and *calendar time*, which users see.
+//! Correcting the wall clock changes only the offset between the two.
 //!
-//! Purpose: a wall clock that is set right moves the offset between the two, and nothing else.
-//! Callers: `state` and `leader` convert with the [`Corrections`] of the cluster's row. The API puts those in force around
-//! each handler ([`Corrections::during`]), so that whatever makes an answer can use [`Timestamp::shown`].
+//! The API installs the cluster's [`Corrections`] around each handler ([`Corrections::during`]), so code that builds a
+//! response can call [`Timestamp::shown`].
+//!
 //! Invariants:
-//! 1. Without a correction both readings are equal.
-//! 2. A log time that has passed is shown for ever as the clock showed it then.
+//! 1. Without a correction, both times are equal.
+//! 2. A past log time is always displayed as the clock showed it at that moment.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -18,22 +19,23 @@ thread_local! {
     static IN_FORCE: RefCell<Option<Arc<Corrections>>> = const { RefCell::new(None) };
 }
 
-/// From which log time on calendar time is how many milliseconds behind it; oldest first.
+/// The history of clock corrections, oldest first. Each entry has the log time at which it took effect, and the offset
+/// (log time minus calendar time) in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Corrections(Vec<(Timestamp, i64)>);
 
 impl Corrections {
-    /// Corrections kept. Log times before the oldest one are shown as they are.
+    /// Maximum number of corrections kept. Log times before the oldest one are shown unchanged.
     pub const MAX: usize = 64;
 
-    /// Log time minus calendar time, now.
+    /// The current offset: log time minus calendar time, in milliseconds.
     #[must_use]
     pub fn offset(&self) -> i64 {
         self.0.last().map_or(0, |(_, offset)| *offset)
     }
 
-    /// Log time of the latest one.
+    /// Log time of the latest correction.
     #[must_use]
     pub fn latest(&self) -> Option<Timestamp> {
         self.0.last().map(|(from, _)| *from)
@@ -47,14 +49,15 @@ impl Corrections {
         self.0.push((now, offset));
     }
 
-    /// The calendar time of a log time.
+    /// Converts a log time to calendar time.
     #[must_use]
     pub fn shown(&self, at: Timestamp) -> Timestamp {
         let then = self.0.iter().rfind(|(from, _)| *from <= at);
         then.map_or(at, |(_, offset)| at.shifted(offset.saturating_neg()))
     }
 
-    /// The log time of a calendar time: the later one if the clock showed it twice, that of the correction if it never did.
+    /// Converts a calendar time to log time. If the clock showed the time twice, returns the later moment. If a
+    /// correction skipped the time, returns the moment of that correction.
     #[must_use]
     pub fn logged(&self, at: Timestamp) -> Timestamp {
         let mut end = Timestamp::MAX;
@@ -67,7 +70,7 @@ impl Corrections {
         at.min(end)
     }
 
-    /// Runs `work` with `these` in force on this thread.
+    /// Runs `work` with `these` installed as the current thread's corrections.
     pub fn during<T>(these: Option<&Arc<Self>>, work: impl FnOnce() -> T) -> T {
         let Some(these) = these else { return work() };
         let outer = IN_FORCE.replace(Some(Arc::clone(these)));
@@ -78,13 +81,13 @@ impl Corrections {
 }
 
 impl Timestamp {
-    /// [`Corrections::shown`] by those in force.
+    /// Converts this log time to calendar time, using the current thread's corrections. See [`Corrections::shown`].
     #[must_use]
     pub fn shown(self) -> Self {
         IN_FORCE.with_borrow(|these| these.as_ref().map_or(self, |these| these.shown(self)))
     }
 
-    /// [`Corrections::logged`] by those in force.
+    /// Converts this calendar time to log time, using the current thread's corrections. See [`Corrections::logged`].
     #[must_use]
     pub fn logged(self) -> Self {
         IN_FORCE.with_borrow(|these| these.as_ref().map_or(self, |these| these.logged(self)))

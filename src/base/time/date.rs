@@ -1,7 +1,6 @@
-//! Dates of a wall calendar, and days counted as integers.
+//! Defines dates in the proleptic Gregorian calendar, and converts them to and from day numbers.
 //!
-//! Purpose: the arithmetic under instants and rules. Callers: `time::instant`, `calendar`, stored rules.
-//! Invariants: proleptic Gregorian; a [`CivilDate`] exists; no function here allocates except to render.
+//! Invariants: a [`CivilDate`] is a valid date, and only formatting allocates memory.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +19,7 @@ pub struct CivilDate {
     pub day: u8,
 }
 
-/// Text that is no date of the form `2026-12-24`.
+/// Error for text that is not a valid date of the form `2026-12-24`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a date: write it as 2026-12-24, with a day that exists in the years 1970 to 2199")]
 pub struct NotADate;
@@ -64,7 +63,7 @@ impl FromStr for CivilDate {
     }
 }
 
-/// Days of a month; 0 for a month outside 1 to 12.
+/// Number of days in a month; 0 for a month outside 1 to 12.
 #[must_use]
 pub const fn days_in_month(year: i64, month: u8) -> u8 {
     match month {

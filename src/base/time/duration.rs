@@ -1,19 +1,19 @@
-//! Lengths of time as text: `1h30m`, `250ms`, `PT1H`.
+//! Parses and formats durations such as `1h30m`, `250ms` and `PT1H`, for the API, CLI, configuration and rules.
 //!
-//! Purpose: one reading and one writing of durations for API, CLI, TOML and rules.
-//! Callers: `calendar`, `wire`, `cli`, configuration.
-//! Invariants: `parse(format(d)) == d`; a day is 24 hours and a week seven days, always; months and
-//! years are refused, because they have no fixed length.
+//! Invariants:
+//! 1. `parse(format(d)) == d`.
+//! 2. A day is always 24 hours, and a week seven days. Months and years are rejected, because they have no fixed
+//!    length.
 
 use crate::time::Millis;
 
-/// Longest duration that is read: 100 years of 366 days.
+/// Longest duration that `parse` accepts: 100 years of 366 days.
 pub const MAX: Millis = Millis(100 * 366 * 86_400_000);
 
-/// Why a text is no duration. The message says what to write.
+/// Error for an invalid duration. The message says what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not in either form.
+    /// The text is neither in the form `1h30m` nor in ISO 8601 form.
     #[error(
         "not a duration: write whole numbers with units, largest first, such as \"1h30m\", \
          \"250ms\", \"7d\" or \"PT1H\" (units: w d h m s ms)"
@@ -156,7 +156,7 @@ fn designators(
     Ok(())
 }
 
-/// A fraction of a second in whole milliseconds, if there is one.
+/// Parses an optional fraction of a second as milliseconds, and returns it with the remaining text.
 fn fraction(text: &str) -> Result<(Option<u64>, &str), Error> {
     let Some(rest) = text.strip_prefix(['.', ',']) else {
         return Ok((None, text));
@@ -185,7 +185,7 @@ fn number(text: &str) -> Result<(u64, &str), Error> {
     if digits.is_empty() {
         return Err(Error::Syntax);
     }
-    // More digits than any bound allows; the parse below must not see an overflow.
+    // Only digits remain, so a parse error means that the number overflowed.
     let n = digits.parse().map_err(|_| Error::TooLong)?;
     Ok((n, rest))
 }
@@ -202,7 +202,7 @@ fn bounded(total: u64) -> Result<Millis, Error> {
     Ok(Millis(total))
 }
 
-/// A length of time in its largest unit, for people: `14 m`.
+/// Formats a duration for display, rounded down to its largest unit, such as `14 m`.
 #[must_use]
 pub fn rough(span: Millis) -> String {
     match span.0 / 1_000 {

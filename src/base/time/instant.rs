@@ -1,25 +1,25 @@
-//! Instants as text: the one reader of the product.
+//! Parses timestamps in RFC 3339 and the other ISO 8601 forms, for every field, parameter and flag. A rule may omit the
+//! UTC offset, because its time zone supplies one.
 //!
-//! Purpose: RFC 3339 and the other ISO 8601 spellings, the same for every field, parameter and flag; a rule may leave the
-//! offset out, because its zone says it. Callers: [`Timestamp::parse_rfc3339`], and `calendar` for the times in rules.
-//! Invariant: total. A zone in brackets is accepted only after an offset, and the offset decides.
+//! Invariants: parsing never panics. A zone in brackets is accepted only after an offset, and the offset takes
+//! precedence.
 
 use crate::time::Timestamp;
 use crate::time::date::{CivilDate, days_from_civil};
 
-/// A date and time as written.
+/// A parsed local date and time, with its UTC offset if the text had one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Whole seconds on the wall clock, from 1970-01-01T00:00:00 there.
+    /// The local time, in whole seconds since 1970-01-01T00:00:00 local time.
     pub label: i64,
-    /// 0 to 999.
+    /// Milliseconds within the second, 0 to 999.
     pub millis: i64,
-    /// Local minus UTC in seconds, when written.
+    /// Local time minus UTC in seconds, if the text had an offset.
     pub offset: Option<i64>,
 }
 
 impl Written {
-    /// The instant; `None` without an offset, and outside the range of [`Timestamp`].
+    /// Converts to a [`Timestamp`]. Returns `None` if there is no offset or the time is out of range.
     #[must_use]
     pub fn instant(self) -> Option<Timestamp> {
         let ms = (self.label - self.offset?) * 1_000 + self.millis;
@@ -58,8 +58,8 @@ pub fn read(text: &str) -> Option<Written> {
     })
 }
 
-/// Reads only `2026-05-01T12:00[:00[.000]][Z|+02:00]`. For text that is stored as it is written, which nodes of version 0.1
-/// must be able to read too.
+/// Parses only the form `2026-05-01T12:00[:00[.000]][Z|+02:00]`. Use it for text that is stored verbatim, because nodes
+/// of version 0.1 must be able to parse that text too.
 #[must_use]
 pub fn read_strictly(text: &str) -> Option<Written> {
     let (date, rest) = text.split_once(['T', 't', ' '])?;
@@ -72,7 +72,7 @@ pub fn read_strictly(text: &str) -> Option<Written> {
     read(text).filter(|_| is_strict)
 }
 
-/// `2026-05-01` or `20260501`, also with the year as `+002026`.
+/// Parses `2026-05-01` or `20260501` into days since 1970. The year may also be written as `+002026`.
 fn day(text: &str) -> Option<i64> {
     let text = text.strip_prefix("+00").unwrap_or(text);
     let date: CivilDate = match text.len() {
@@ -83,7 +83,7 @@ fn day(text: &str) -> Option<i64> {
     Some(days_from_civil(i64::from(date.year), date.month, date.day))
 }
 
-/// `12`, `12:30`, `1230`, `12:30:15` or `123015`. A leap second counts as the second before it.
+/// Parses `12`, `12:30`, `1230`, `12:30:15` or `123015` into seconds. A leap second counts as the second before it.
 fn seconds(text: &str, last_second: i64) -> Option<i64> {
     let (hours, mut rest) = text.split_at_checked(2)?;
     let separator = if rest.starts_with(':') { ":" } else { "" };
@@ -97,7 +97,7 @@ fn seconds(text: &str, last_second: i64) -> Option<i64> {
     rest.is_empty().then_some(total)
 }
 
-/// Digits after the point; those below a millisecond are cut.
+/// Parses the digits after the decimal point into milliseconds, dropping any finer precision.
 fn millis(digits: &str) -> Option<i64> {
     let plain = (1..=9).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit());
     let padded = format!("{digits:0<3}");

@@ -1,11 +1,9 @@
-//! Instants, durations and clocks.
+//! Defines the timestamps, durations and clocks used in commands, stored values and the leader's state.
 //!
-//! Purpose: the one representation of time in commands, stored values and leader state.
-//! Callers: everything. It uses nothing else of ours.
 //! Invariants:
 //! 1. A [`Timestamp`] is whole milliseconds since 1970-01-01T00:00:00Z, so it is equal on every node.
 //! 2. Arithmetic saturates at [`Timestamp::MIN`] and [`Timestamp::MAX`]; it never wraps or panics.
-//! 3. Nothing here reads a clock except the implementations of [`Clock`].
+//! 3. Only implementations of [`Clock`] read a clock.
 
 pub mod corrections;
 pub mod date;
@@ -19,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// An instant in whole milliseconds since the Unix epoch, UTC.
 ///
-/// Range: 1900-01-01 to 9999-12-31; constructors outside it saturate. Whose clock it comes from is said by
-/// the field that holds it (log time, leader wall time).
+/// The range is 1900-01-01 to 9999-12-31, and constructors clamp to it. Each field of this type documents which clock
+/// it uses, such as log time or the leader's wall clock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -35,7 +33,7 @@ impl Timestamp {
     /// 1970-01-01T00:00:00Z.
     pub const EPOCH: Self = Self(0);
 
-    /// From milliseconds since the epoch; saturates at the bounds.
+    /// Creates a timestamp from milliseconds since the epoch, clamped to the valid range.
     #[must_use]
     pub const fn from_millis(ms: i64) -> Self {
         if ms < Self::MIN.0 {
@@ -53,19 +51,19 @@ impl Timestamp {
         self.0
     }
 
-    /// Later by `d`; saturates.
+    /// Adds `d`, saturating at the end of the range.
     #[must_use]
     pub const fn plus(self, d: Millis) -> Self {
         Self::from_millis(self.0.saturating_add_unsigned(d.0))
     }
 
-    /// Earlier by `d`; saturates.
+    /// Subtracts `d`, saturating at the start of the range.
     #[must_use]
     pub const fn minus(self, d: Millis) -> Self {
         Self::from_millis(self.0.saturating_sub_unsigned(d.0))
     }
 
-    /// Later by `ms`, or earlier if that is negative; saturates.
+    /// Adds a signed number of milliseconds, saturating at either end of the range.
     #[must_use]
     pub const fn shifted(self, ms: i64) -> Self {
         Self::from_millis(self.0.saturating_add(ms))
@@ -81,7 +79,7 @@ impl Timestamp {
         }
     }
 
-    /// RFC 3339 in UTC with milliseconds, the form of every API answer.
+    /// Formats as RFC 3339 in UTC with milliseconds, as all API responses do.
     #[must_use]
     pub fn to_rfc3339(self) -> String {
         let (year, month, day) = date::civil_from_days(self.0.div_euclid(86_400_000));
@@ -91,7 +89,7 @@ impl Timestamp {
         if !(0..=9_999).contains(&year) {
             return format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z");
         }
-        // By hand: `format!` was a fifteenth of all that a call costs.
+        // Formatted by hand, because `format!` would take about 7% of a request's CPU time.
         let mut text = String::with_capacity(24);
         push_digits::<4>(&mut text, year, '-');
         push_digits::<2>(&mut text, month, '-');
@@ -103,15 +101,15 @@ impl Timestamp {
         text
     }
 
-    /// Reads RFC 3339 with any offset, as [`instant::read`] does; fractions below a millisecond are cut. `None` if it is
-    /// not one or is outside the range.
+    /// Parses RFC 3339 with any offset, as [`instant::read`] does, truncating to milliseconds. Returns `None` if the
+    /// text is invalid or out of range.
     #[must_use]
     pub fn parse_rfc3339(text: &str) -> Option<Self> {
         instant::read(text)?.instant()
     }
 }
 
-/// The last `N` decimal digits of `number`, and what follows them.
+/// Appends the last `N` decimal digits of `number`, followed by the character `then`.
 fn push_digits<const N: usize>(text: &mut String, number: impl Into<i64>, then: char) {
     let (mut digits, mut left) = ([b'0'; N], number.into().unsigned_abs());
     for digit in digits.iter_mut().rev() {
@@ -138,41 +136,41 @@ impl fmt::Display for Timestamp {
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// No time at all.
+    /// A duration of zero.
     pub const ZERO: Self = Self(0);
 
-    /// Whole seconds.
+    /// A duration of `s` seconds.
     #[must_use]
     pub const fn secs(s: u64) -> Self {
         Self(s.saturating_mul(1_000))
     }
 
-    /// Whole minutes.
+    /// A duration of `m` minutes.
     #[must_use]
     pub const fn minutes(m: u64) -> Self {
         Self(m.saturating_mul(60_000))
     }
 
-    /// Whole hours.
+    /// A duration of `h` hours.
     #[must_use]
     pub const fn hours(h: u64) -> Self {
         Self(h.saturating_mul(3_600_000))
     }
 
-    /// Whole days of 24 hours.
+    /// A duration of `d` days of 24 hours.
     #[must_use]
     pub const fn days(d: u64) -> Self {
         Self(d.saturating_mul(86_400_000))
     }
 
-    /// As the standard library's duration, for timers.
+    /// Converts to the standard library's [`Duration`].
     #[must_use]
     pub const fn to_duration(self) -> Duration {
         Duration::from_millis(self.0)
     }
 }
 
-/// Whole milliseconds; what a `u64` cannot hold becomes its greatest.
+/// Truncates to whole milliseconds, saturating at `u64::MAX`.
 impl From<Duration> for Millis {
     fn from(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
@@ -187,10 +185,11 @@ pub trait Clock: Send + Sync + 'static {
     fn wall(&self) -> Timestamp;
     /// Milliseconds on a clock that only goes forward, from an arbitrary start (boot time where the system has it).
     fn monotonic(&self) -> Millis;
-    /// Whether it stands still until it is told to move, for development. Then no leap of it is a stall of the node.
+    /// Whether this is a development clock that moves only on request. A jump of such a clock does not mean that the
+    /// node stalled.
     fn is_manual(&self) -> bool {
         false
     }
-    /// Moves such a clock forward to `at`, unless it is there. Others go by themselves.
+    /// Advances a manual clock to `at`, if that is later than its current time. Other clocks ignore this.
     fn move_to(&self, _at: Timestamp) {}
 }

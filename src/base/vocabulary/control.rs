@@ -1,4 +1,4 @@
-//! The words of manifests, plans and policies.
+//! Defines the enums used by manifests, plans and policies.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -13,7 +13,7 @@ words! {
         Queue: "Queue",
         /// Dates on which schedules do not fire; named `tenant/name`.
         Calendar: "Calendar",
-        /// Named `tenant/name`.
+        /// A schedule; named `tenant/name`.
         Schedule: "Schedule",
         /// Rules for plans.
         Policy: "Policy",
@@ -27,11 +27,11 @@ words! {
         Create: "create",
         /// The object exists, and is managed from now on.
         Adopt: "adopt",
-        /// It gets another definition, or gets its definition back after a forced edit.
+        /// The object gets a new definition, or its managed definition is restored after a forced edit.
         Update: "update",
-        /// A deletion that is still held is taken back.
+        /// A pending deletion is cancelled during its hold period.
         Restore: "restore",
-        /// It is held, and deleted when the hold ends.
+        /// The object is deleted after a hold period.
         Delete: "delete",
         /// The object stays, and is no longer managed.
         Release: "release",
@@ -51,35 +51,35 @@ words! {
 
     /// The effect of a rule on a plan, most severe first.
     enum RuleEffect = Deny {
-        /// It cannot be applied.
+        /// The plan cannot be applied.
         Deny: "deny",
-        /// It can be applied when a change window opens.
+        /// The plan can be applied when a change window opens.
         Wait: "wait",
-        /// People have to approve it.
+        /// The plan needs approval.
         Approval: "approval",
     }
 
     /// The status of a plan.
     enum PlanStatus = Draft {
-        /// Its upload was interrupted; plan again.
+        /// The plan's upload was interrupted; create the plan again.
         Draft: "draft",
-        /// It has no changes, and is not stored.
+        /// The plan has no changes, and is not stored.
         Empty: "empty",
-        /// A policy forbids it.
+        /// A policy forbids the plan.
         Denied: "denied",
         /// Approvals are missing.
         AwaitingApproval: "awaiting_approval",
         /// No change window is open.
         AwaitingWindow: "awaiting_window",
-        /// It may be applied.
+        /// The plan may be applied.
         Approved: "approved",
-        /// Some of its changes are applied; apply it again for the rest.
+        /// Some changes are applied; apply the plan again for the rest.
         Applying: "applying",
-        /// All of its changes are applied.
+        /// All changes are applied.
         Succeeded: "succeeded",
         /// A resource in the plan has changed since the plan was created.
         Stale: "stale",
-        /// It was not applied in time.
+        /// The plan was not applied in time.
         Expired: "expired",
         /// A user rejected the plan.
         Rejected: "rejected",

@@ -1,7 +1,7 @@
-//! The kinds of managed resources, as they are stored.
+//! Defines the stored enum of managed resource kinds.
 //!
-//! The public [`super::ResourceKind`] is released and exhaustive, so newer kinds exist only here. Stored records contain the
-//! type's name, so the two types share it.
+//! The public [`super::ResourceKind`] is released and exhaustive, so newer kinds exist only here. The record format
+//! identifies types by name, so both enums have the same name.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -17,7 +17,7 @@ words! {
         Queue: "Queue",
         /// Dates on which schedules do not fire; named `tenant/name`.
         Calendar: "Calendar",
-        /// Named `tenant/name`.
+        /// A schedule; named `tenant/name`.
         Schedule: "Schedule",
         /// Rules for plans.
         Policy: "Policy",
@@ -29,7 +29,7 @@ words! {
 }
 
 impl ResourceKind {
-    /// The same kind in the public enum, if that has it.
+    /// Converts to the public enum; `None` if that enum lacks this kind.
     #[must_use]
     pub fn released(self) -> Option<Released> {
         Released::from_word(self.as_str())

@@ -1,4 +1,4 @@
-//! The words of providers, steps and drift.
+//! Defines the enums for external providers, the steps that change their jobs, and drift.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -7,13 +7,13 @@ use super::words::{Values, words};
 words! {
     /// The type of an external scheduler. It determines the fields that `spec` has in the manifests of its jobs.
     enum ProviderType = Worker {
-        /// A program of your own: any JSON object.
+        /// A custom adapter program. `spec` is any JSON object.
         Worker: "worker",
-        /// A service with the HTTP contract: any JSON object.
+        /// A service that implements the HTTP provider contract. `spec` is any JSON object.
         Http: "http",
-        /// `cron` and `sql`.
+        /// PostgreSQL's `pg_cron`. `spec` has `cron` and `sql`.
         PgCron: "pg_cron",
-        /// `cron`, `user`, `command`, and optionally `env`.
+        /// System cron. `spec` has `cron`, `user`, `command`, and optionally `env`.
         Crontab: "crontab",
     }
 
@@ -21,21 +21,21 @@ words! {
     enum StepKind = Put {
         /// Creates or replaces the job.
         Put: "put",
-        /// Disables it for the hold of a deletion.
+        /// Disables the job during the hold period before its deletion.
         Disable: "disable",
-        /// Deletes it when the hold ends.
+        /// Deletes the job when the hold period ends.
         Delete: "delete",
-        /// A move creates the new job, disabled.
+        /// In a move between providers, creates the new job in a disabled state.
         CreateTarget: "create_target",
-        /// It reads the new job again.
+        /// In a move, reads the new job back to verify it.
         VerifyTarget: "verify_target",
-        /// It disables the old job between two due times.
+        /// In a move, disables the old job between two due times.
         DisableSource: "disable_source",
-        /// It enables the new job.
+        /// In a move, enables the new job.
         EnableTarget: "enable_target",
-        /// It waits, and checks the new job.
+        /// In a move, waits for the soak period and checks the new job.
         Soak: "soak",
-        /// It deletes the old job.
+        /// In a move, deletes the old job.
         DeleteSource: "delete_source",
     }
 
@@ -43,21 +43,21 @@ words! {
     enum StepPurpose = Apply {
         /// A plan created or changed the resource.
         Apply: "apply",
-        /// A plan pruned it.
+        /// A plan pruned the resource.
         Delete: "delete",
-        /// It has drifted.
+        /// The job has drifted from its manifest.
         Repair: "repair",
-        /// A plan changed its provider.
+        /// A plan changed the resource's provider.
         Move: "move",
-        /// A move is taken back: source and target have changed places.
+        /// A move is being undone, with source and target swapped.
         Undo: "undo",
     }
 
     /// The status of an operation on a resource.
     enum StepStatus = Queued {
-        /// Its step waits for a worker, or for its time.
+        /// The current step waits for a worker or for its due time.
         Queued: "queued",
-        /// A gate holds its step back.
+        /// The current step cannot start; see [`BlockedBy`].
         Blocked: "blocked",
         /// A worker is calling the provider.
         Sending: "sending",
@@ -65,9 +65,9 @@ words! {
         Unknown: "unknown",
         /// Every step is verified.
         Succeeded: "succeeded",
-        /// The provider refused, or the attempts are used up.
+        /// The provider rejected the change, or the attempts are used up.
         Failed: "failed",
-        /// Somebody abandoned it.
+        /// A user abandoned the operation.
         Cancelled: "cancelled",
     }
 
@@ -81,7 +81,7 @@ words! {
         Connection: "connection",
         /// No change window is open.
         Window: "window",
-        /// The policies have changed, and do not allow it.
+        /// The policies have changed and now forbid the operation.
         PolicyRecheck: "policy_recheck",
         /// The policies have changed, and ask for approvals.
         Approval: "approval",
@@ -93,27 +93,27 @@ words! {
 
     /// The outcome of a request to a provider.
     enum SendOutcome = Unknown {
-        /// Anything but the others: a time-out, a reset, a 5xx, a lost COMMIT.
+        /// The result is uncertain, for example after a timeout, a connection reset, a 5xx status or a lost COMMIT.
         Unknown: "unknown",
-        /// The provider confirmed it.
+        /// The provider confirmed the change.
         Applied: "applied",
-        /// It certainly changed nothing, and would be refused again.
+        /// The request changed nothing, and a retry would be rejected too.
         Rejected: "rejected",
-        /// It certainly changed nothing, and may be tried later.
+        /// The request changed nothing, and may be retried later.
         Throttled: "throttled",
-        /// The provider has seen a higher fence.
+        /// The provider has seen a higher fencing number.
         Superseded: "superseded",
     }
 
     /// How a job differs from its manifest.
     enum DriftKind = Modified {
-        /// Its definition differs, or it is enabled and should not be.
+        /// The job's definition differs, or the job is enabled but should be disabled.
         Modified: "modified",
-        /// Somebody disabled it.
+        /// The job is disabled but should be enabled.
         Disabled: "disabled",
-        /// It is there, and the provider will not run it.
+        /// The job exists, but the provider will not run it.
         Ineffective: "ineffective",
-        /// It is gone.
+        /// The job no longer exists.
         Missing: "missing",
         /// Another job has the same name.
         Duplicate: "duplicate",
@@ -121,13 +121,13 @@ words! {
 
     /// How Punctual responds when an external job differs from its manifest.
     enum DriftClass = Approval {
-        /// It is repaired at once.
+        /// The drift is repaired immediately.
         Automatic: "automatic",
-        /// It is repaired when an operator or a plan says so.
+        /// The drift is repaired when an operator or a plan requests it.
         Approval: "approval",
-        /// It is only shown.
+        /// The drift is reported but not repaired.
         Ignore: "ignore",
-        /// Nothing more is sent until an operator says so.
+        /// Writes to the job stop until an operator ends the quarantine.
         Quarantine: "quarantine",
     }
 
@@ -135,11 +135,11 @@ words! {
     enum QuarantineCause {
         /// The job belongs to somebody else.
         Conflict: "conflict",
-        /// It drifted again after three repairs within an hour.
+        /// The job drifted again after three repairs within an hour.
         Flapping: "flapping",
-        /// The outcome of a call stayed unknown for too long.
+        /// The outcome of a request to the provider stayed unknown for too long.
         Unresolved: "unresolved",
-        /// It drifted, and its manifest says `drift: quarantine`.
+        /// The job drifted, and its manifest says `drift: quarantine`.
         Drift: "drift",
     }
 
@@ -149,37 +149,37 @@ words! {
         InSync: "in_sync",
         /// An operation is under way.
         Pending: "pending",
-        /// It was pruned, and is not yet seen to be gone.
+        /// The resource was pruned, but its deletion is not yet confirmed.
         Deleting: "deleting",
-        /// A call may have taken effect.
+        /// A request to the provider may or may not have taken effect.
         Unknown: "unknown",
-        /// Its operation failed, or was abandoned.
+        /// The latest operation failed or was abandoned.
         Failed: "failed",
-        /// It was changed by others.
+        /// The resource was changed outside its manifest.
         Drifted: "drifted",
-        /// It was deleted by others.
+        /// The job was deleted outside Punctual.
         Missing: "missing",
         /// Another job has the same name.
         Duplicate: "duplicate",
-        /// It waits for an operator.
+        /// Writes to the job have stopped until an operator intervenes.
         Quarantined: "quarantined",
-        /// It has not been observed for three scan periods.
+        /// The job has not been observed for three scan periods.
         Stale: "stale",
     }
 
     /// An action that an operator can request for an external job.
     enum ResourceAction = Reconcile {
-        /// Observe it now. Send this when the provider reports a change.
+        /// Read the job's current state now. Use this when the provider reports a change.
         Reconcile: "reconcile",
-        /// Repair its drift, try a failed operation again, or end its quarantine.
+        /// Repair the job's drift, retry a failed operation, or end a quarantine.
         Repair: "repair",
         /// Approve an operation that newer policies hold back.
         Approve: "approve",
-        /// Take back the move that is under way.
+        /// Undo the move that is in progress.
         Undo: "undo",
-        /// Give its operation up, and leave the provider as it is.
+        /// Abandon the current operation, and leave the provider as it is.
         Abandon: "abandon",
-        /// Send nothing; drift is still recorded.
+        /// Stop writing to the job; drift is still recorded.
         Pause: "pause",
         /// End the pause.
         Resume: "resume",

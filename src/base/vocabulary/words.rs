@@ -1,6 +1,7 @@
-//! The macro that makes a list of words: a word in JSON, a number in a record.
+//! Defines the `words!` macro, which declares enums that serialize as a string in JSON and as a number in records. An
+//! enum's doc comment becomes its OpenAPI description.
 //!
-//! Callers: [`super`], which imports what the expansion names.
+//! The calling module must import the names that the expansion uses.
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ macro_rules! words {
             const WORDS: &'static [&'static str] = &[$($word,)+];
             const NAMES: &'static [&'static str] = &[$(stringify!($value),)+];
 
-            /// The word in requests and answers.
+            /// The value's string in requests and responses.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -35,13 +36,13 @@ macro_rules! words {
                 }
             }
 
-            /// All words, for messages.
+            /// The strings of all values, separated by commas, for error messages.
             #[must_use]
             pub fn words() -> String {
                 Self::WORDS.join(", ")
             }
 
-            /// The value of a word.
+            /// Parses a value from its API string.
             #[must_use]
             pub fn from_word(word: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|value| value.as_str() == word)
@@ -94,7 +95,7 @@ macro_rules! words {
 
 pub(super) use words;
 
-/// Finds the value that stands there, by its name or its number.
+/// Deserializes an enum variant from its name or its index.
 #[derive(Clone, Copy)]
 pub(super) struct Values<T: 'static> {
     pub(super) names: &'static [&'static str],

@@ -1,4 +1,5 @@
-//! The parts of what is read, as serde asks for them: fields, items, variants.
+//! Implements serde's access traits, through which the record deserializer reads struct fields, collection items and
+//! enum variants.
 
 use serde::de::value::U32Deserializer;
 use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
@@ -6,11 +7,11 @@ use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
 use super::{Reader, ZEROS};
 use crate::record::{Error, Format};
 
-/// The fields of a struct: first those that are there, then zeros.
+/// Reads a struct's fields: first those present in the input, then the omitted ones as zeros.
 pub(super) struct Fields<'r, 'de, 'a> {
     pub(super) reader: &'r mut Reader<'de, 'a>,
     pub(super) present: usize,
-    /// Where to go on after the struct, once it is read from zeros.
+    /// The real input and format, saved while omitted fields are read from zeros.
     pub(super) after: &'r mut Option<(&'de [u8], Format)>,
 }
 
@@ -27,7 +28,7 @@ impl Fields<'_, '_, '_> {
 impl<'de> de::SeqAccess<'de> for Fields<'_, 'de, '_> {
     type Error = Error;
 
-    /// Derived types ask for each of their fields once. Whatever asks for more comes to the end of the zeros.
+    /// Derived types request each field once. A type that keeps requesting fields gets an error when the zeros run out.
     #[inline(always)]
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
@@ -41,7 +42,7 @@ impl<'de> de::SeqAccess<'de> for Fields<'_, 'de, '_> {
     }
 }
 
-/// So many items, one after another: lists, tuples, arrays, maps.
+/// Reads a known number of items of a list, tuple, array or map.
 pub(super) struct Items<'r, 'de, 'a> {
     pub(super) reader: &'r mut Reader<'de, 'a>,
     pub(super) left: usize,
@@ -97,7 +98,7 @@ pub(super) fn newer_variant(index: u64, to: &str, known: usize) -> Error {
     ))
 }
 
-/// One variant of an enum.
+/// Reads one variant of an enum.
 pub(super) struct Variant<'r, 'de, 'a> {
     pub(super) reader: &'r mut Reader<'de, 'a>,
     pub(super) to: &'static str,
