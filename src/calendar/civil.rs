@@ -1,10 +1,10 @@
-//! Days, dates and wall-clock labels as plain integers.
+//! Represents dates and local times as plain integers, for the arithmetic behind every rule.
 //!
-//! Purpose: the arithmetic under every rule. A *label* is what a wall clock shows, counted in
-//! seconds as if the clock had never been changed: `1970-01-01T00:00:00` is 0. Labels know no zone;
-//! `zone` maps them to instants.
-//! Callers: the rest of `calendar`.
-//! Invariants: total for the years 1 to 9999; no function allocates except to render.
+//! A day number counts days since 1970-01-01. A local time (`label` in variable names) is a wall clock reading in
+//! seconds since `1970-01-01T00:00:00`, with 86,400 seconds in every day. It has no time zone; `zone` maps it to an
+//! instant.
+//!
+//! Invariants: the functions work for the years 1 to 9999, and only formatting allocates memory.
 
 use std::fmt;
 
@@ -12,34 +12,33 @@ use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
 
 /// Seconds of a day on a wall clock.
 pub(crate) const DAY: i64 = 86_400;
-/// First label a rule can name: 1970-01-01T00:00:00.
+/// The earliest local time that rules support: 1970-01-01T00:00:00.
 pub(crate) const FIRST_LABEL: i64 = 0;
-/// First year a rule can name.
+/// The first year that rules support.
 pub(crate) const FIRST_YEAR: u16 = 1970;
-/// Last year a rule can name.
+/// The last year that rules support.
 pub(crate) const LAST_YEAR: u16 = 2199;
-/// The label after the last one a rule can name: 2200-01-01T00:00:00.
+/// The exclusive end of the local times that rules support: 2200-01-01T00:00:00.
 pub(crate) const END_LABEL: i64 = days_from_civil(LAST_YEAR as i64 + 1, 1, 1) * DAY;
 
-/// Weekday of a day count, 0 = Sunday.
+/// The weekday of a day number, with 0 for Sunday.
 #[expect(clippy::cast_possible_truncation, reason = "a remainder of 7")]
 pub(crate) const fn weekday(days: i64) -> u8 {
     (days + 4).rem_euclid(7) as u8
 }
 
-/// Day count of a label.
+/// Converts a local time to days since 1970.
 pub(crate) const fn day_of(label: i64) -> i64 {
     label.div_euclid(DAY)
 }
 
-/// Day count of a date.
+/// Converts a date to days since 1970.
 pub(crate) fn day_of_date(date: CivilDate) -> i64 {
     days_from_civil(i64::from(date.year), date.month, date.day)
 }
 
-/// What a wall clock shows, to the second; renders as `2026-03-08T02:30:00`.
-///
-/// It may name a time that a clock change removed. It is no instant: it has no zone.
+/// A local date and time without a time zone, in whole seconds. It is displayed as `2026-03-08T02:30:00`, and may be a
+/// time that a clock change skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Wall(pub(crate) i64);
 

@@ -1,11 +1,8 @@
-//! A rule made ready to be asked.
+//! Validates a [`RuleSpec`] and compiles it into the form that `query` uses to find occurrences.
 //!
-//! Purpose: check a [`RuleSpec`] once, completely, and keep what the questions need; the questions
-//! are in `query`.
-//! Callers: leader (planning), API (validation, preview), CLI.
-//! Invariants: pure; a checked rule has at least one occurrence at some time (`after_end`
-//! excepted, which has them when executions end); compiling the same spec with the same release and
-//! identity gives an equal rule.
+//! Invariants:
+//! 1. Compilation is pure: the same spec, time zone data and identity give an equal rule.
+//! 2. A validated rule has at least one occurrence, past or future, unless its times depend on other executions.
 
 use std::sync::Arc;
 
@@ -28,12 +25,12 @@ use punctual_base::rule::{DayMatch, Dialect, Roll, RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_base::vocabulary::RunIf;
 
-/// A rule, checked and bound to a zone and to the identity of its schedule.
+/// A validated rule, combined with its time zone and its schedule's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compiled {
     pub(super) kind: Kind,
     pub(super) zone: Arc<Zone>,
-    /// Release that the zone came from, for [`super::Preview`].
+    /// Whether the rule names a time zone, rather than defaulting to UTC.
     pub(super) zone_is_named: bool,
     /// No occurrence before this instant, in milliseconds.
     pub(super) from: i64,
@@ -46,7 +43,7 @@ pub struct Compiled {
     pub(super) max_occurrences: Option<u64>,
 }
 
-/// What names the instants.
+/// The compiled form of each kind of rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     At(i64),
@@ -56,7 +53,7 @@ pub(super) enum Kind {
     Rrule(Box<Rrule>),
     /// Milliseconds after the previous execution ended.
     AfterEnd(i64),
-    /// After the runs of other schedules, which this text names. It has no times of its own.
+    /// Runs after other schedules and has no times of its own. The text is the rule's description.
     After(Box<str>),
 }
 
@@ -65,35 +62,37 @@ pub(super) enum Kind {
 pub(super) struct CronRule {
     pub(super) labels: Labels,
     pub(super) policy: ClockPolicy,
-    /// Read again for description, echo and warnings: compiled rules are kept by the million.
+    /// The expression's source. It is reparsed for descriptions and warnings, to save memory when many compiled rules
+    /// are cached.
     text: Box<str>,
     dialect: Dialect,
     pub(super) day_match: Option<DayMatch>,
 }
 
 impl CronRule {
-    /// The expression, read again; it was readable when the rule was compiled.
+    /// Reparses the expression, which was valid when the rule was compiled.
     pub(super) fn expr(&self, seed: Seed) -> Option<Expr> {
         parse::parse(&self.text, self.dialect, seed).ok()
     }
 }
 
-/// The dates of a named calendar, if the tenant has it.
+/// A function that looks up a tenant's calendar by name and returns its excluded days.
 pub type Calendars<'a> = dyn Fn(&str) -> Option<Arc<CalendarDays>> + Sync + 'a;
 
 impl Compiled {
-    /// Checks and compiles a rule. `identity` is `tenant/schedule`; it feeds `H` and jitter.
+    /// Validates and compiles a rule. `identity` is `tenant/schedule`, and seeds `H` fields and jitter.
     ///
-    /// # Errors Everything found wrong, never empty. A rule that is merely over is no error; one
-    /// that has no occurrence at any time is (`no_future_occurrence`).
+    /// # Errors
+    /// All problems found; the list is never empty. A rule whose occurrences are all in the past is valid, but a rule
+    /// without any occurrence is rejected with `no_future_occurrence`.
     pub fn new(spec: &RuleSpec, zones: &ZoneData, identity: &str) -> Result<Self, Vec<RuleError>> {
         Self::with_calendars(spec, zones, identity, &|_| None)
     }
 
-    /// As [`Compiled::new`], with the tenant's named calendars.
+    /// Like [`CompiledRule::new`], but can use the tenant's named calendars.
     ///
     /// # Errors
-    /// As [`Compiled::new`], and `calendar_unknown`.
+    /// The errors of [`CompiledRule::new`], and `calendar_unknown`.
     pub fn with_calendars(
         spec: &RuleSpec,
         zones: &ZoneData,
@@ -107,10 +106,11 @@ impl Compiled {
         Ok(compiled)
     }
 
-    /// Compiles a rule that was accepted once. Other calendars or zone data may have left it without occurrences since.
+    /// Compiles a stored rule, which was validated earlier. It may have no occurrences, if calendars or time zone data
+    /// have changed since.
     ///
     /// # Errors
-    /// A zone or calendar is missing.
+    /// A time zone or calendar is missing.
     pub fn stored(
         spec: &RuleSpec,
         zones: &ZoneData,
@@ -158,7 +158,7 @@ impl Compiled {
         })
     }
 
-    /// The delay of a rule that counts from the end of each execution; `None`: the rule has times of its own.
+    /// The delay of an `after_end` rule; `None` for other rules.
     #[must_use]
     pub const fn after_end(&self) -> Option<Millis> {
         match self.kind {
@@ -167,13 +167,13 @@ impl Compiled {
         }
     }
 
-    /// The zone in which the rule reads wall clocks.
+    /// The name of the rule's time zone.
     #[must_use]
     pub fn time_zone(&self) -> &str {
         self.zone.name()
     }
 
-    /// A prefix of the expression beside `time_zone` must mean the same zone.
+    /// Checks that a `TZ=` or `CRON_TZ=` prefix in the expression agrees with `time_zone`.
     fn check_prefix(&self, zones: &ZoneData) -> Result<(), RuleError> {
         let name = match &self.kind {
             Kind::Cron(rule) if rule.text.contains('=') => {
@@ -193,7 +193,7 @@ impl Compiled {
         Err(RuleError::new(parse::POINTER, Code::ZoneConflict, detail))
     }
 
-    /// Refuses a rule without any occurrence, saying which part of it is to blame.
+    /// Rejects a rule without any occurrence, and points to the field that causes this.
     fn check_it_fires(&self) -> Result<(), RuleError> {
         if matches!(self.kind, Kind::After(_)) || self.next(Timestamp::MIN).is_some() {
             return Ok(());
@@ -237,7 +237,7 @@ impl Compiled {
     }
 }
 
-/// The kind of rule and its zone, which a prefix of the expression may name.
+/// Compiles the rule's `when`, and returns it with the time zone, which the expression itself may name.
 fn build(
     spec: &RuleSpec,
     zones: &ZoneData,
@@ -374,7 +374,7 @@ fn length(d: Millis, pointer: &str) -> Result<i64, RuleError> {
     }
 }
 
-/// Wall-clock reading of an instant in milliseconds.
+/// Converts an instant in milliseconds to local time in `zone`.
 pub(super) fn wall_at(zone: &Zone, ms: i64) -> Wall {
     Wall(zone.label_at(ms.div_euclid(1_000)))
 }

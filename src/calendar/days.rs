@@ -1,8 +1,7 @@
-//! Excluded local dates: those of named calendars, and a rule's own.
+//! Represents excluded local dates, both from named calendars and from a rule's own list. A calendar is expanded once
+//! into one bit per day from 1970 to 2199, so that many rules can share it.
 //!
-//! Purpose: expand a calendar once, to a bit a day from 1970 to 2199, so that any number of rules can share it.
-//! Callers: `compiled`, and whatever searches for days; the API checks a calendar by expanding it.
-//! Invariant: in a mask of a month, its first day is bit 1.
+//! Invariant: in a month's bit mask, the first day is bit 1.
 
 use std::sync::Arc;
 
@@ -14,21 +13,21 @@ use super::stable_hash::Seed;
 use punctual_base::rule::{CalendarSpec, DayMatch, Dialect};
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil, days_in_month};
 
-/// Days before and after Easter that are in its year, however early or late it is.
+/// The offsets from Easter, in days, that always stay within the same year.
 const AROUND_EASTER: std::ops::RangeInclusive<i64> = -80..=250;
 
 /// The days that a named calendar excludes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CalendarDays {
-    /// A mask for each month.
+    /// One bit mask of excluded days for each month since January 1970.
     months: Box<[u64]>,
 }
 
 impl CalendarDays {
-    /// Expands a calendar.
+    /// Expands a calendar's rules and dates into its excluded days.
     ///
     /// # Errors
-    /// The first rule that cannot be read or names no day; a calendar that leaves no day.
+    /// A rule is invalid or matches no day, or the calendar excludes every day.
     pub fn new(spec: &CalendarSpec) -> Result<Self, RuleError> {
         let excluding = YearlyRule::all(&spec.exclude_rules, "exclude_rules")?;
         let including = YearlyRule::all(&spec.include_rules, "include_rules")?;
@@ -60,7 +59,7 @@ fn all_months() -> impl Iterator<Item = (i64, u8)> {
     (FIRST_YEAR..=LAST_YEAR).flat_map(|year| (1..=12).map(move |month| (year.into(), month)))
 }
 
-/// Where the mask of a month is; beyond the end for one that no rule can name.
+/// The index of a month's bit mask. It is out of range for unsupported years.
 fn place(year: i64, month: u8) -> usize {
     usize::try_from((year - i64::from(FIRST_YEAR)) * 12 + i64::from(month) - 1)
         .unwrap_or(usize::MAX)
@@ -69,7 +68,7 @@ fn place(year: i64, month: u8) -> usize {
 enum YearlyRule {
     /// Day of the month, month and weekday of a cron expression; all three must match.
     Fields(Labels),
-    /// So many days after Easter Sunday.
+    /// This many days after Easter Sunday.
     Easter(i64),
 }
 
@@ -94,7 +93,7 @@ impl YearlyRule {
             };
             return AROUND_EASTER.contains(&days).then_some(Self::Easter(days));
         }
-        // `H` draws from the name of a schedule, and a calendar has many.
+        // Reject `H`: it depends on a schedule's name, but many schedules share a calendar.
         let draws = text
             .split([' ', '\t', ','])
             .any(|item| item.starts_with(['H', 'h']));
@@ -117,7 +116,7 @@ impl YearlyRule {
     }
 }
 
-/// Day count of Easter Sunday in the Gregorian calendar, by Gauss's formula in Lichtenberg's form.
+/// Gregorian Easter Sunday in days since 1970, by Gauss's formula in Lichtenberg's form.
 const fn easter(year: i64) -> i64 {
     let (century, cycle) = (year / 100, year % 19);
     let dropped_leap_days = (3 * century + 3) / 4;
@@ -129,7 +128,7 @@ const fn easter(year: i64) -> i64 {
 /// The days on which a rule does not fire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exclusions {
-    /// Sorted day counts.
+    /// The rule's own excluded dates in days since 1970, sorted.
     pub(crate) own: Vec<i64>,
     pub(crate) named: Vec<(String, Arc<CalendarDays>)>,
 }
@@ -181,7 +180,7 @@ impl Exclusions {
         named.chain(own).fold(0, |all, days| all | days)
     }
 
-    /// Those whose local date may lie between two instants in milliseconds, in order.
+    /// The excluded days that may overlap the period between two instants in milliseconds, in order.
     pub(crate) fn around(&self, from: i64, to: i64) -> impl Iterator<Item = i64> {
         let end = if self.is_empty() {
             0

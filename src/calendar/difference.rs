@@ -1,18 +1,18 @@
-//! Where one rule fires differently under other calendars or zone data.
+//! Finds where a rule's occurrences change under different calendars or time zone data, for the API's dry runs.
 //!
-//! Callers: the API's dry runs. Invariant: the work is bounded by the days asked about, not by the occurrences in them.
+//! Invariant: the cost depends on the number of days examined, not on the number of occurrences in them.
 
 use super::civil::{DAY, day_of};
 use super::compiled::{Compiled, wall_at};
 use super::roll::REACH;
 use punctual_base::time::{Millis, Timestamp};
 
-/// Occurrences compared on the way to a difference that is known to come.
+/// Maximum number of occurrences to compare when searching for the start of a known difference.
 const STEPS_MAX: usize = 1_000;
 
 impl Compiled {
-    /// The first nominal times later than `after` in which the two differ, this one's and the other's, if a day up to
-    /// `until` is the cause. `None` inside: that one has no more.
+    /// The first scheduled times after `after` at which the two rules differ, as `[self, other]`. Only differences
+    /// caused by a day up to `until` are found. An inner `None` means that the rule has no further occurrence.
     #[must_use]
     pub fn first_difference(
         &self,

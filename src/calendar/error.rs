@@ -1,19 +1,18 @@
-//! Why a rule is refused, in a closed set of codes.
+//! Defines the errors for invalid rules, with a fixed set of codes. The API, the CLI and the importers show the
+//! messages unchanged.
 //!
-//! Callers: everything in `calendar` builds them; HTTP, CLI and crontab import show them as they
-//! are.
-//! Invariant: a detail names the field, the character where there is one, and the fix.
+//! Invariant: a message names the field, the character position where there is one, and the fix.
 
 use std::fmt;
 
-/// One thing wrong with a rule.
+/// One validation error in a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleError {
-    /// JSON pointer below the rule, such as `/cron`.
+    /// JSON pointer relative to the rule, such as `/cron`.
     pub pointer: String,
     /// One of [`CODES`].
     pub code: &'static str,
-    /// For people: what is wrong, where, and what to write instead.
+    /// A message for users: what is wrong, where, and what to write instead.
     pub detail: String,
 }
 
@@ -38,7 +37,7 @@ impl std::error::Error for RuleError {}
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident => $text:literal,)*) => {
-        /// The codes, as an enum so that none is misspelt.
+        /// The error codes of [`RuleError`], as an enum to prevent typos.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Code { $($(#[$doc])* $name,)* }
 
@@ -65,13 +64,13 @@ codes! {
     OutOfRange => "cron_out_of_range",
     /// A step larger than its field.
     StepTooLarge => "cron_step_too_large",
-    /// Text longer than the bound.
+    /// Text that exceeds the length limit.
     TooLong => "rule_too_long",
     /// An expression that two dialects read differently.
     AmbiguousDialect => "dialect_ambiguous",
     /// The rule has no occurrence at any time.
     NoFutureOccurrence => "no_future_occurrence",
-    /// A zone name that the release does not hold.
+    /// A zone name that is not in the time zone database.
     UnknownZone => "time_zone_unknown",
     /// Two different zones for one rule.
     ZoneConflict => "time_zone_conflict",
@@ -79,21 +78,21 @@ codes! {
     BrokenZone => "time_zone_unreadable",
     /// Another program's notation.
     Unsupported => "rule_unsupported",
-    /// An interval or another length outside its bounds.
+    /// An interval or other duration that is out of range.
     Length => "duration_out_of_range",
-    /// Text that is no instant or local time.
+    /// An invalid timestamp or local time.
     InstantSyntax => "instant_syntax",
     /// An instant or year outside 1970 to 2199.
     Horizon => "instant_out_of_range",
-    /// Text that is no ISO 8601 repeating interval.
+    /// An invalid ISO 8601 repeating interval.
     RepeatSyntax => "iso8601_syntax",
-    /// Text that is no RFC 5545 recurrence.
+    /// An invalid RFC 5545 recurrence.
     RruleSyntax => "rrule_syntax",
     /// More list entries than allowed.
     TooMany => "rule_too_many",
     /// A calendar name that the tenant does not have.
     UnknownCalendar => "calendar_unknown",
-    /// Text that is no rule of a calendar.
+    /// An invalid day rule in a calendar.
     CalendarSyntax => "calendar_syntax",
     /// A rule whose occurrences cannot be moved to another day.
     CannotRoll => "roll_impossible",

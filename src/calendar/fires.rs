@@ -1,16 +1,13 @@
-//! Where wall-clock labels meet a zone: which instants a rule fires at.
+//! Maps a rule's local times to instants in a time zone, and implements all behaviour at clock changes. Instants and
+//! local times are whole seconds.
 //!
-//! Purpose: the clock-change rules of the product, in one place. Instants and labels are whole
-//! seconds.
-//! Callers: `compiled`.
 //! Invariants:
-//! 1. One fire per instant; `next` is strictly later than asked, `prev` strictly earlier, and they
-//!    agree.
-//! 2. A wildcard rule fires at each real second whose label matches: in both passes of a repeated
-//!    hour, and nothing is caught up.
-//! 3. Any other rule passes each label once. The label counts when the wall clock first reaches it;
-//!    one that the clock jumps over (by at most three hours) counts as the gap policy says.
-//! 4. Every call looks at each span of the zone at most once.
+//! 1. A rule fires at most once per instant, and `next` and `prev` find the same occurrences.
+//! 2. A wildcard rule fires at each real second whose local time matches. So it fires in both passes of a repeated
+//!    hour, and skipped times are not caught up.
+//! 3. Any other rule handles each local time once, by default when the clock first reaches it. A time that the clock
+//!    skips (by at most three hours) follows the gap policy.
+//! 4. Every call examines each offset span of the zone at most once.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,31 +17,32 @@ use super::zone::{Span, Zone};
 use crate::days::Exclusions;
 use punctual_base::rule::{DstGap, DstOverlap};
 
-/// Jumps beyond this are not caught up: a lost day is not a clock change to make up for.
+/// Largest forward clock change, in seconds, whose skipped times are caught up. Larger jumps, such as a skipped day,
+/// are not.
 const CAUGHT_UP_MAX: i64 = 3 * 3_600;
-/// No two offsets of a zone differ by more.
+/// Maximum difference between any two UTC offsets of a zone, in seconds.
 const OFFSETS_APART_MAX: i64 = 2 * DAY;
 
-/// Why an occurrence is where it is.
+/// How a clock change or an excluded date affected an occurrence's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FireReason {
-    /// The rule names this time.
+    /// The time matches the rule, without any adjustment.
     Regular,
-    /// The named time does not exist that day; it runs at the end of the gap.
+    /// The rule's local time does not exist that day, so the job runs at the end of the gap.
     GapEnd,
-    /// The named time does not exist that day; it moved by the length of the gap.
+    /// The rule's local time does not exist that day, so the run moved by the length of the gap.
     Shifted,
-    /// The named time happens twice; this is the first.
+    /// The rule's local time occurs twice, and this is the first.
     FirstPass,
-    /// The named time happens twice; this is the second.
+    /// The rule's local time occurs twice, and this is the second.
     SecondPass,
-    /// The named date is excluded; it moved to an included day.
+    /// The rule's date is excluded, so the run moved to an included day.
     Rolled,
 }
 
 impl FireReason {
-    /// The word shown by the API.
+    /// The reason's name in API responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -58,26 +56,26 @@ impl FireReason {
     }
 }
 
-/// One fire, in seconds.
+/// One occurrence, with its times in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RawFire {
     pub(crate) at: i64,
-    /// The label that the rule names: not what the clock shows after a gap.
+    /// The local time that matched the rule. For a time in a gap, it differs from the local time at `at`.
     pub(crate) label: i64,
     pub(crate) reason: FireReason,
 }
 
-/// Labels that a jump of the clock removed.
+/// The matching local times that one forward clock change skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RawLost {
-    /// The instant of the jump.
+    /// The instant of the clock change.
     pub(crate) at: i64,
     pub(crate) first: i64,
     pub(crate) last: i64,
     pub(crate) count: u64,
 }
 
-/// How a cron rule goes through clock changes.
+/// How a rule behaves at clock changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClockPolicy {
     pub(crate) wildcard: bool,
@@ -85,7 +83,7 @@ pub(crate) struct ClockPolicy {
     pub(crate) overlap: DstOverlap,
 }
 
-/// A rule in a zone, for the length of a call.
+/// A borrowed view of a rule with its time zone, used to search for occurrences.
 #[derive(Clone, Copy)]
 pub(crate) struct Fires<'a> {
     pub(crate) labels: LabelSet<'a>,
@@ -96,7 +94,7 @@ pub(crate) struct Fires<'a> {
 }
 
 impl Fires<'_> {
-    /// The first fire at or after `from`.
+    /// The first occurrence at or after `from`.
     pub(crate) fn next(&self, from: i64) -> Option<RawFire> {
         let spans = self.zone.spans();
         let mut i = self.zone.index_at(from);
@@ -107,15 +105,14 @@ impl Fires<'_> {
                 return found;
             }
             i += 1;
-            // Seen two days or more of this span, nothing before `label` can match later: go to
-            // where it is.
+            // After two days of this span without a match, no later span can match before `label`, so skip ahead to it.
             if span.end - from.max(span.start) > OFFSETS_APART_MAX {
                 i = i.max(self.zone.index_at(label? - OFFSETS_APART_MAX));
             }
         }
     }
 
-    /// The last fire before `before`.
+    /// The last occurrence before `before`.
     pub(crate) fn prev(&self, before: i64) -> Option<RawFire> {
         let spans = self.zone.spans();
         let mut i = self.zone.index_at(before.saturating_sub(1));
@@ -132,7 +129,7 @@ impl Fires<'_> {
         }
     }
 
-    /// How many fires lie in `from..to`.
+    /// The number of occurrences in `from..to`.
     pub(crate) fn count(&self, from: i64, to: i64) -> u64 {
         if from >= to {
             return 0;
@@ -145,10 +142,10 @@ impl Fires<'_> {
             .sum()
     }
 
-    /// What the jumps in `from..to` removed and nothing made up for, one entry per jump, at most
-    /// `max`.
+    /// The local times that clock changes in `from..to` skipped and that get no substitute run. Returns one entry per
+    /// change, up to `max`.
     pub(crate) fn lost(&self, from: i64, to: i64, max: usize) -> Vec<RawLost> {
-        // A rule for every hour keeps its rhythm in real time: it loses nothing by a jump.
+        // A wildcard rule that matches every hour keeps its interval in elapsed time, so it loses no runs.
         if from >= to || self.policy.wildcard && self.labels.has_every_hour() {
             return Vec::new();
         }
@@ -162,7 +159,7 @@ impl Fires<'_> {
             .collect()
     }
 
-    /// The first fire of a span at or after `from`, and the first label at or after that point.
+    /// The span's first occurrence at or after `from`, and the next matching local time, which may lie beyond the span.
     fn first_in(&self, span: &Span, from: i64) -> (Option<RawFire>, Option<i64>) {
         let (low, high) = self.window(span);
         let from = from.max(span.start);
@@ -187,7 +184,7 @@ impl Fires<'_> {
         (found, label)
     }
 
-    /// The labels of a span that fire in it.
+    /// The range of local times that may fire in this span, after applying the overlap policy.
     fn window(&self, span: &Span) -> (i64, i64) {
         let (mut low, mut high) = (span.first_label(), span.end_label());
         if !self.policy.wildcard {
@@ -200,8 +197,8 @@ impl Fires<'_> {
         (low, high)
     }
 
-    /// The labels that the jump into a span removed and the policy makes up for; empty if there are
-    /// none.
+    /// The range of local times that were skipped at the start of `span` and get substitute runs under the gap policy.
+    /// It may be empty.
     fn made_up_labels(&self, span: &Span) -> (i64, i64) {
         let (low, high) = (span.seen_until, span.first_label());
         let caught_up =
@@ -209,7 +206,7 @@ impl Fires<'_> {
         if caught_up { (low, high) } else { (high, high) }
     }
 
-    /// The first fire at or after `from` that stands for a removed label.
+    /// The first substitute run for a skipped local time, at or after `from`.
     fn made_up_for(&self, span: &Span, from: i64) -> Option<RawFire> {
         let (low, high) = self.made_up_labels(span);
         if low >= high {
@@ -249,8 +246,8 @@ impl Fires<'_> {
         let (from, to) = (from.max(span.start), to.min(span.end));
         let (low, high) = (low.max(from + span.offset), high.min(to + span.offset));
         let mut n = self.labels.count(low, high, self.excluded);
-        // Made-up fires are few: at most the labels of three hours. Those on top of a regular one
-        // are not counted.
+        // Count substitute runs one by one, since they cover at most three hours. Leave out those that coincide with a
+        // regular occurrence.
         let mut at = from;
         while let Some(f) = self.made_up_for(span, at).filter(|f| f.at < to) {
             let label = f.at + span.offset;
@@ -267,7 +264,7 @@ impl Fires<'_> {
         let stands_in = self.made_up_for(span, span.start);
         match stands_in {
             Some(_) if self.policy.gap == DstGap::Shift => return self.lost_by_shift(span),
-            // The first one runs at the end of the gap, unless another occurrence is there already.
+            // The first skipped time runs at the end of the gap, unless another occurrence is already there.
             Some(f) if !self.labels.matches(high, self.excluded) => low = f.label + 1,
             _ => {}
         }
@@ -281,7 +278,7 @@ impl Fires<'_> {
         })
     }
 
-    /// Each removed label has its own instant, except where another occurrence is there already.
+    /// The times lost under the `shift` policy: those whose shifted time coincides with another occurrence.
     fn lost_by_shift(&self, span: &Span) -> Option<RawLost> {
         let high = span.first_label();
         let moved = span.offset - span.offset_before;
@@ -335,7 +332,7 @@ const fn shifted(span: &Span, label: i64) -> RawFire {
     }
 }
 
-/// The earlier of two; at one instant the regular one.
+/// The earlier of two occurrences. In a tie, the regular one wins.
 const fn earlier(regular: Option<RawFire>, made_up: Option<RawFire>) -> Option<RawFire> {
     match (regular, made_up) {
         (Some(a), Some(b)) if b.at < a.at => Some(b),

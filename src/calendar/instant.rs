@@ -1,18 +1,19 @@
-//! One instant as text: RFC 3339, or a local time in a zone.
+//! Parses a single instant, written in RFC 3339 or as a local time in a time zone.
 //!
-//! Callers: API and CLI for `at`; `repeat` for the start of an ISO 8601 repeat.
-//! Invariant: strict and total. A local time that a clock change removed is read with the offset
-//! before it (it moves on by the gap); a repeated one is its first pass.
+//! Invariants: parsing is strict and never panics. A local time that a clock change skips uses the earlier offset, so
+//! it moves later by the gap. A repeated local time means its first occurrence.
 
 use super::civil::{END_LABEL, FIRST_LABEL};
 use super::error::{Code, RuleError};
 use super::zone_data::ZoneData;
 use punctual_base::time::{Timestamp, instant};
 
-/// Reads an `at`: an instant, or a local time with a zone (UTC without one is refused).
+/// Parses a rule's `at`: a timestamp with an offset, or a local time in `time_zone`. A local time without a zone is
+/// rejected.
 ///
-/// # Errors `instant_syntax` for text that is neither, `time_zone_unknown` for the zone,
-/// `instant_out_of_range` outside 1970 to 2199. Errors point at `/at` and `/time_zone`.
+/// # Errors
+/// `instant_syntax` for invalid text, `time_zone_unknown` for the zone, and `instant_out_of_range` outside 1970
+/// to 2199. Errors point at `/at` or `/time_zone`.
 pub fn parse_at(
     text: &str,
     time_zone: Option<&str>,
@@ -37,7 +38,7 @@ pub fn parse_at(
     Ok(Timestamp::from_millis(at))
 }
 
-/// Whether an instant lies in the years that rules may name.
+/// Whether an instant lies in the supported years, 1970 to 2199.
 pub(crate) const fn within_horizon(ms: i64) -> bool {
     ms >= FIRST_LABEL * 1_000 && ms < END_LABEL * 1_000
 }
@@ -85,10 +86,10 @@ mod tests {
                 "2026-05-01T12:00:00.256Z",
             ),
             ("2026-05-01 12:00", berlin, "2026-05-01T10:00:00.000Z"),
-            // In the gap: moves on by an hour. In the fold: the first pass.
+            // A skipped time moves an hour later. A repeated time means its first occurrence.
             ("2026-03-29T02:30:00", berlin, "2026-03-29T01:30:00.000Z"),
             ("2026-10-25T02:30:00", berlin, "2026-10-25T00:30:00.000Z"),
-            // A day that was never there.
+            // Samoa skipped this whole day.
             (
                 "2011-12-30T12:00:00",
                 Some("Pacific/Apia"),

@@ -1,17 +1,17 @@
-//! Occurrences at a fixed distance of elapsed time from an anchor.
+//! Computes occurrences at a fixed interval of elapsed time from an anchor, for `every` rules and fixed-length ISO 8601
+//! repeats. All times are in milliseconds.
 //!
-//! Callers: `compiled` for `every`, and for ISO 8601 repeats whose period has a fixed length.
-//! Invariants: the phase never moves; all arithmetic is closed-form, no matter how far away the
-//! anchor is. Milliseconds throughout.
+//! Invariants: occurrences never drift relative to the anchor, and every query takes constant time, however far away
+//! the anchor is.
 
-/// A grid of instants.
+/// A sequence of evenly spaced instants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interval {
     /// The first occurrence.
     pub(crate) anchor: i64,
-    /// Distance, at least 1.
+    /// Milliseconds between occurrences, at least 1.
     pub(crate) every: i64,
-    /// How many occurrences there are; `None` is no end.
+    /// The number of occurrences; `None`: unlimited.
     pub(crate) times: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ impl Interval {
         cut(self.index_from(to)).saturating_sub(cut(self.index_from(from)))
     }
 
-    /// Position of the first occurrence at or after `t`, if there were no last one.
+    /// The index of the first occurrence at or after `t`, ignoring the limit `times`.
     fn index_from(&self, t: i64) -> u64 {
         if t <= self.anchor {
             return 0;

@@ -1,13 +1,13 @@
-//! The two kinds of rule that name wall-clock labels, behind one face.
+//! Gives cron expressions and RFC 5545 recurrences a common interface, so that both share the handling of clock
+//! changes.
 //!
-//! Purpose: `fires` adds clock changes to cron expressions and recurrence rules alike.
-//! Callers: `fires`, `query`. Invariant: labels come in order, none lies on an excluded day.
+//! Invariant: local times are returned in order, and none lies on an excluded day.
 
 use super::cron::labels::Labels;
 use super::rrule::Rrule;
 use crate::days::Exclusions;
 
-/// A set of labels, borrowed for the length of a call.
+/// The set of local times that a cron expression or a recurrence matches.
 #[derive(Clone, Copy)]
 pub(crate) enum LabelSet<'a> {
     /// A cron expression.
@@ -17,7 +17,7 @@ pub(crate) enum LabelSet<'a> {
 }
 
 impl LabelSet<'_> {
-    /// The first label at or after `from`.
+    /// The first matching local time at or after `from`.
     pub(crate) fn next(self, from: i64, excluded: &Exclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.next(from, excluded),
@@ -25,7 +25,7 @@ impl LabelSet<'_> {
         }
     }
 
-    /// The last label at or before `from`.
+    /// The last matching local time at or before `from`.
     pub(crate) fn prev(self, from: i64, excluded: &Exclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.prev(from, excluded),
@@ -33,12 +33,13 @@ impl LabelSet<'_> {
         }
     }
 
-    /// Whether a label is in the set.
+    /// Whether the rule matches a local time.
     pub(crate) fn matches(self, label: i64, excluded: &Exclusions) -> bool {
         self.next(label, excluded) == Some(label)
     }
 
-    /// How many labels lie in `from..to`. A recurrence is walked: callers bound it.
+    /// Counts the matching local times in `from..to`. A recurrence is counted one by one, so callers must keep the
+    /// range small.
     pub(crate) fn count(self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
         match self {
             Self::Cron(labels) => labels.count(from, to, excluded),
@@ -54,8 +55,7 @@ impl LabelSet<'_> {
         }
     }
 
-    /// Whether it has labels in every hour of a day, so that a jump of the clock cannot break its
-    /// rhythm.
+    /// Whether the rule matches in every hour of the day, so that a clock change does not alter its interval.
     pub(crate) const fn has_every_hour(self) -> bool {
         match self {
             Self::Cron(labels) => labels.has_every_hour(),

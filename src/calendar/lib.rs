@@ -1,14 +1,17 @@
-//! When things happen: cron, intervals, zones, clock changes, jitter.
+//! Computes when schedules fire, from cron expressions, intervals, time zones, clock changes and jitter. Results are
+//! exact from 1970 to 2199 in every IANA zone. `docs/reference/schedules.md` describes the behaviour for users.
 //!
-//! Purpose: answer "which instants does this rule name" exactly, from 1970 to 2199, in every IANA
-//! zone, from one zone data release. Pure: no clock, no randomness, no environment.
-//! Callers: leader (planning), API and CLI (validation, preview). Only [`planner`] knows schedules.
-//! Invariants: see each module; the promises to users are in `docs/reference/schedules.md`.
+//! Invariant: the crate is pure. It uses no clock, randomness or environment, and each rule uses one release of the
+//! time zone data.
 //!
-//! Reading order: `civil` (labels), `zone` and `zone_data` (offsets), `cron` (expressions), `fires`
-//! (clock changes), `interval`, `repeat`, `rrule`, `instant` (the other rules), `compiled` and
-//! `query` (the whole), `days` and `roll` (excluded dates), `warnings` and `preview` (for people), [`planner`] (from a schedule and
-//! the time to its next command).
+//! Reading order:
+//! - `local_time`, `zone` and `zone_data`: local times and UTC offsets.
+//! - `cron` and `clock_changes`: cron expressions, and daylight saving time.
+//! - `interval`, `iso_repeat`, `rrule` and `instant`: the other kinds of rule.
+//! - `compiled_rule` and `query`: the common interface to all rules.
+//! - `excluded_days` and `roll`: excluded dates.
+//! - `warnings` and `preview`: explanations for users.
+//! - [`planner`]: builds a schedule's next command. It is the only module that knows about schedules.
 
 #![cfg_attr(
     test,

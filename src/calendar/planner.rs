@@ -1,14 +1,14 @@
-//! What is decided about a schedule's occurrences, and where it goes on. Pure.
+//! Decides which of a schedule's occurrences run or are skipped, and computes its next occurrence. The leader uses it
+//! for firing, and the API for creating, editing and resuming schedules. It reads neither a clock nor the store, and
+//! all times are calendar time.
 //!
-//! Purpose: the one place that turns (schedule, status, compiled rule, now) into steps and a plan. Callers: the
-//! leader's firing; `api::actions` for create, edit and resume. Nothing here reads a clock or the store. All times are calendar time.
 //! Invariants:
-//! 1. Misfire is judged on the oldest undecided occurrence; the policy then takes the whole gap. `skip` still runs the occurrences
-//!    that are within the threshold.
-//! 2. The work is bounded by [`STEPS_MAX`] a decision, and by `catch_up_max` in all, not by the gap: neighbours that do not run
-//!    become one counted record.
-//! 3. Every nominal time between the old and the new cursor is in exactly one step; so are excluded dates and wall
-//!    times that a clock change removed.
+//! 1. The oldest pending occurrence determines whether there is a misfire, and the policy then applies to all due
+//!    occurrences. `skip` still runs those that are within the threshold.
+//! 2. The work is limited by [`STEPS_MAX`] per decision and by `catch_up_max` in total, however many times were missed.
+//!    Consecutive skipped times become one record with a count.
+//! 3. Every scheduled time between the old and the new cursor is in exactly one step. This includes times on excluded
+//!    dates and times that a clock change skipped.
 
 mod after_end;
 mod records;
@@ -34,45 +34,46 @@ pub use records::local_ends;
 pub use replan::plan_change;
 pub use retiming::plan_retime;
 
-/// Occurrences created by one decision.
+/// Maximum number of executions that one decision creates.
 const CREATES_MAX: usize = 60;
-/// Records of excluded dates, and of lost wall times, in one decision; more are joined.
+/// Maximum number of skip records per decision for excluded dates, and likewise for clock changes. Further records are
+/// merged.
 const RECORDS_MAX: usize = 18;
-/// Where counting stops.
+/// Maximum number of skipped occurrences to count for one record.
 const COUNT_MAX: u64 = 1_000_000;
 /// How far back `fire_all` runs by default.
 const FIRE_ALL_WINDOW: Millis = Millis::hours(24);
 
 const _: () = assert!(CREATES_MAX + 2 * RECORDS_MAX + 2 <= STEPS_MAX);
 
-/// What a resume catches up of the pause span.
+/// Which of the occurrences missed during a pause run after a resume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CatchUp {
-    /// Nothing.
+    /// No missed occurrence runs.
     #[default]
     None,
     /// The newest occurrence.
     Latest,
-    /// The newest so many, at most 60.
+    /// Up to this many of the newest occurrences, but at most 60.
     All(u32),
 }
 
-/// What to do about a span of undecided occurrences.
+/// The planner's result for a schedule's pending occurrences.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Oldest first; at most [`STEPS_MAX`].
+    /// The runs and skips, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
-    /// Where the schedule goes on.
+    /// The new cursor and next occurrence.
     pub plan: Plan,
 }
 
-/// The identity that a rule is compiled with: it feeds jitter and `H`.
+/// The schedule's identity, `tenant/schedule`, which seeds jitter and `H` fields.
 #[must_use]
 pub fn identity(tenant: &TenantId, schedule: &ScheduleId) -> String {
     format!("{tenant}/{schedule}")
 }
 
-/// What the planner read of a schedule.
+/// The schedule state that a planned command expects, for its compare-and-swap.
 #[must_use]
 pub fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     Seen {
@@ -83,8 +84,8 @@ pub fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     }
 }
 
-/// Decides what is due of a schedule at `now`; `None` when nothing is. `held`: its tenant or the cluster is paused, so
-/// due occurrences are skipped as `paused`.
+/// Builds the command for the occurrences that are due at `now`; `None` if there are none. If `held` is set, the tenant
+/// or cluster is paused, and due occurrences are skipped as `paused`.
 #[must_use]
 pub fn plan_fire(
     schedule: &Schedule,
@@ -122,17 +123,17 @@ pub fn plan_fire(
     })
 }
 
-/// What an edit that changes the rule leaves to decide of the former one.
+/// The old rule's occurrences that are still unhandled when an edit replaces the rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remains {
-    /// Nominal times that will not run: excluded, lost in a clock change, or in the pause that lasts.
+    /// Scheduled times that will not run, because of an excluded date, a clock change or an ongoing pause.
     pub skipped: Vec<SkipRecord>,
-    /// The occurrence whose nominal time has come, and whose jittered due time has not.
+    /// An occurrence whose scheduled time has passed, but which is not yet due because of jitter.
     pub kept: Option<Planned>,
 }
 
-/// What `former`, the rule until `now`, leaves when another takes its place. What is due of it was decided before
-/// (`leader::Leader::settle`).
+/// Finds the unhandled occurrences of the rule `former` when it is replaced at `now`. The leader must already have
+/// fired those that were due.
 #[must_use]
 pub fn remains(status: &ScheduleStatus, former: &Compiled, now: Timestamp) -> Remains {
     if former.after_end().is_some() {
@@ -156,8 +157,8 @@ pub fn remains(status: &ScheduleStatus, former: &Compiled, now: Timestamp) -> Re
     Remains { skipped, kept }
 }
 
-/// Nominal times up to `now` that nothing will run: excluded, or lost in a clock change. They are decided, and written down,
-/// with the next occurrence, which may be a month away.
+/// The scheduled times up to `now` that were skipped because of an excluded date or a clock change, but are not yet
+/// recorded. They are stored only with the next occurrence, which may be much later.
 #[must_use]
 pub fn lapsed(
     schedule: &Schedule,
@@ -173,8 +174,8 @@ pub fn lapsed(
     quiet(compiled, status.cursor.plus(Millis(1)), now.plus(Millis(1)))
 }
 
-/// Plans a schedule that is created at `now` (`before`: `None`) or gets another rule, which begins at once. What the
-/// former rule owes is decided before, or with it ([`remains`]).
+/// Plans a schedule that is created at `now` (`before` is `None`) or gets a new rule, which starts immediately. See
+/// [`leftovers`] for the old rule's unhandled occurrences.
 #[must_use]
 pub fn plan_put(
     before: Option<&ScheduleStatus>,
@@ -203,7 +204,7 @@ pub fn plan_put(
                 .is_some_and(|fire| fire.nominal == at)
         };
         if is_past && fires() {
-            // It is not late: nobody could have run it before it was known.
+            // The run is not a misfire, because it could not have run before the schedule was written.
             let due_at = compiled.due_at(at).max(now);
             return Plan {
                 cursor: cursor.max(at.minus(Millis(1))),
@@ -217,8 +218,8 @@ pub fn plan_put(
     follow(compiled, cursor.max(now))
 }
 
-/// Plans the end of a pause whose last instant was `now`: the span's nominal times are skipped as `paused`, except what
-/// `catch_up` asks for. What has become due since then is left to [`plan_fire`].
+/// Plans the resume of a schedule that was paused up to and including `now`. Missed times are skipped as `paused`,
+/// except those that `catch_up` selects. Later occurrences are left to [`plan_fire`].
 #[must_use]
 pub fn plan_resume(
     status: &ScheduleStatus,
@@ -251,7 +252,7 @@ pub fn plan_resume(
     span.decide(&kept, SkipReason::Paused, Cause::CatchUp)
 }
 
-/// Plans a schedule whose undecided occurrences up to `now` were given up.
+/// Plans a schedule whose pending occurrences up to `now` were dropped.
 #[must_use]
 pub fn plan_dropped(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp) -> Plan {
     let plan = follow(compiled, status.cursor.max(now));
@@ -262,8 +263,7 @@ pub fn plan_dropped(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp
     }
 }
 
-/// The plan of a schedule whose nominal times up to `cursor` are decided, and of which nothing is open if it counts from
-/// ends.
+/// Plans the first occurrence after `cursor`. For an `after_end` rule, this assumes that no execution is open.
 #[must_use]
 pub fn follow(compiled: &Compiled, cursor: Timestamp) -> Plan {
     let next = compiled

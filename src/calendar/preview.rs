@@ -1,10 +1,7 @@
-//! The next times of a rule, explained.
+//! Computes a rule's next occurrences with explanations, for `POST /v1/schedules:preview` and `punctual preview`. The
+//! computation is pure, and its cost is limited.
 //!
-//! Purpose: everything that `POST /v1/schedules:preview` and `punctual preview` show. Pure and
-//! bounded.
-//! Callers: API, CLI.
-//! Invariant: the occurrences are exactly those that a schedule with this rule and identity would
-//! have.
+//! Invariant: the occurrences are exactly those that a schedule with this rule and identity would have.
 
 use super::civil::Wall;
 use super::compiled::{Compiled, Kind};
@@ -18,14 +15,14 @@ use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_base::width;
 
-/// Occurrences of one preview at most.
+/// Maximum number of occurrences in a preview.
 pub const COUNT_MAX: usize = 1_000;
-/// Clock changes of one preview at most.
+/// Maximum number of clock changes in a preview.
 const CHANGES_MAX: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
-    /// In order.
+    /// The occurrences in time order.
     pub occurrences: Vec<Occurrence>,
     /// There is no further occurrence after these.
     pub exhausted: bool,
@@ -34,9 +31,10 @@ pub struct Preview {
     /// The cron expression as understood, weekdays by name and `H` resolved; `None` for other
     /// rules.
     pub expression: Option<String>,
-    /// Sorted by code; of clock changes after the question. Who knows the time asks [`Compiled::warnings_from`].
+    /// Warnings, sorted by code. They cover clock changes after the preview's start; use
+    /// [`CompiledRule::warnings_from`] for another start time.
     pub warnings: Vec<Warning>,
-    /// Clock changes of the zone from the question to the last occurrence, at most 20.
+    /// The zone's clock changes between the preview's start and its last occurrence; at most 20.
     pub zone_changes: Vec<ZoneChange>,
     /// Zone data release.
     pub tzdata: String,
@@ -45,13 +43,13 @@ pub struct Preview {
 /// One occurrence of a preview.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Occurrence {
-    /// Its nominal time.
+    /// The scheduled time, without jitter.
     pub nominal_at: Timestamp,
-    /// Its due time, jitter included.
+    /// The scheduled time plus jitter.
     pub due_at: Timestamp,
-    /// The nominal time on the rule's wall clock.
+    /// The scheduled time in the rule's time zone.
     pub local: String,
-    /// Why it is there.
+    /// Whether a clock change or an excluded date affected the time.
     pub reason: FireReason,
 }
 
@@ -60,16 +58,16 @@ pub struct Occurrence {
 pub struct ZoneChange {
     /// First instant of the new offset.
     pub at: Timestamp,
-    /// Local time before, as `2026-03-29T02:00:00+01:00`.
+    /// The local time with the old offset, such as `2026-03-29T02:00:00+01:00`.
     pub from: String,
-    /// Local time after.
+    /// The local time with the new offset.
     pub to: String,
 }
 
-/// The first `count` (at most 1,000) occurrences strictly later than `after`.
+/// Previews the first `count` (at most 1,000) occurrences strictly later than `after`.
 ///
 /// # Errors
-/// As [`Compiled::new`].
+/// The same as [`CompiledRule::new`].
 pub fn preview(
     spec: &RuleSpec,
     zones: &ZoneData,

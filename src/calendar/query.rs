@@ -1,11 +1,10 @@
-//! The questions a compiled rule answers.
+//! Implements the queries on a compiled rule: next and previous occurrence, counts, due times, and skipped times. The
+//! cost of each query is limited.
 //!
-//! Purpose: `next`, `prev`, `count`, due times, lost and excluded times, each in bounded time.
-//! Callers: leader and API through [`Compiled`].
 //! Invariants:
-//! 1. `next` is strictly later than asked and `prev` strictly earlier; both skip excluded dates.
-//! 2. Ranges are half-open: `from` counts, `to` does not.
-//! 3. No call reads a clock; equal questions have equal answers.
+//! 1. `next` returns a strictly later time and `prev` a strictly earlier one; both skip excluded dates.
+//! 2. Ranges are half-open: they include `from` and exclude `to`.
+//! 3. No query reads a clock, so equal arguments give equal results.
 
 use super::civil::{DAY, END_LABEL, Wall, day_of};
 use super::compiled::{Compiled, Kind, wall_at};
@@ -16,41 +15,41 @@ use crate::days::{Exclusions, NONE};
 use punctual_base::rule::{DstGap, DstOverlap};
 use punctual_base::time::{Millis, Timestamp};
 
-/// Steps at most that a count takes where it has to walk.
+/// Maximum number of occurrences to visit when they must be counted one by one.
 const STEPS_MAX: u64 = 1_000_000;
-/// Entries at most in an answer about lost or excluded times.
+/// Maximum number of entries in a list of lost or excluded times.
 const RECORDS_MAX: usize = 1_000;
 
-/// RFC 5545: a removed local time is read with the offset before the gap, a repeated one is the
-/// first pass.
+/// The clock change policy of RFC 5545: a skipped local time uses the offset before the gap, and a repeated one means
+/// its first occurrence.
 const RFC_5545: ClockPolicy = ClockPolicy {
     wildcard: false,
     gap: DstGap::Shift,
     overlap: DstOverlap::First,
 };
 
-/// One occurrence.
+/// One occurrence of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fire {
-    /// The instant, which is part of the occurrence's name.
+    /// The scheduled time, which identifies the occurrence within its schedule.
     pub nominal: Timestamp,
     /// The wall-clock time that the rule names; differs from the local time of `nominal` after a
     /// gap or a roll.
     pub wall: Wall,
-    /// Why it is there.
+    /// Whether a clock change or an excluded date affected the time.
     pub reason: FireReason,
 }
 
 /// How many occurrences a range has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// The number, at most the cap.
+    /// The number of occurrences, limited to the requested cap.
     pub n: u64,
-    /// There are more than `n`.
+    /// Whether the range has more than `n` occurrences.
     pub at_least: bool,
 }
 
-/// Wall-clock times that one clock change removed and that no occurrence of their own stands for.
+/// The matching local times that one clock change skipped, and that get no substitute run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     /// The instant of the clock change.
@@ -63,7 +62,7 @@ pub struct Lost {
     pub zone: String,
 }
 
-/// Occurrences that an excluded date took away.
+/// The occurrences that were dropped on one excluded date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excluded {
     /// First nominal time.
@@ -71,7 +70,7 @@ pub struct Excluded {
     /// Last nominal time.
     pub to: Timestamp,
     pub count: u64,
-    /// There are more than `count`.
+    /// Whether counting stopped early, so that there are more than `count`.
     pub at_least: bool,
     /// The excluded local date, as `2026-12-24`.
     pub date: String,
@@ -119,16 +118,16 @@ impl Compiled {
         (fire.nominal.millis() >= self.from).then_some(fire)
     }
 
-    /// As [`Compiled::next`], but stops at excluded dates too and says so: what the ledger needs.
+    /// Like [`CompiledRule::next`], but also returns occurrences on excluded dates, flagged with `true`, for the
+    /// occurrence history.
     #[must_use]
     pub fn next_with_excluded(&self, after: Timestamp) -> Option<(Fire, bool)> {
         let fire = self.next_in(after, &NONE)?;
         Some((fire, self.excluded.has(day_of(fire.wall.0))))
     }
 
-    /// How many occurrences lie in `from..to`, up to `cap`. Exact below it, except that recurrence
-    /// rules and ISO 8601 repeats in days or months are walked for at most a million steps. Always
-    /// zero for `after_end`.
+    /// Counts the occurrences in `from..to`, up to `cap`. The count is exact, except that RFC 5545 recurrences and ISO
+    /// 8601 repeats in days or months are counted only up to a million. Always zero for `after_end`.
     #[must_use]
     pub fn count(&self, from: Timestamp, to: Timestamp, cap: u64) -> Count {
         let n = self.count_in(from, to, cap, &self.excluded) + self.count_rolled(from, to);
@@ -138,10 +137,10 @@ impl Compiled {
         }
     }
 
-    /// When an occurrence may become ready: its nominal time plus its share of the jitter window.
+    /// The due time of an occurrence: its scheduled time plus jitter.
     ///
-    /// The share is a stable hash of identity and nominal time, spread evenly over the window,
-    /// which ends before the next nominal time.
+    /// The jitter is a stable hash of the schedule's identity and the scheduled time. It is spread evenly over the
+    /// jitter window, which ends before the next scheduled time.
     #[must_use]
     pub fn due_at(&self, nominal: Timestamp) -> Timestamp {
         if self.jitter == 0 {
@@ -156,8 +155,8 @@ impl Compiled {
         Timestamp::from_millis(at.saturating_add_unsigned(share))
     }
 
-    /// The wall-clock times that clock changes in `from..to` removed without an occurrence of their
-    /// own, one entry per change, at most 1,000. Only cron rules lose times.
+    /// The local times that clock changes in `from..to` skipped and that get no substitute run. Returns one entry per
+    /// change, up to 1,000. Only cron rules and RFC 5545 recurrences can lose times.
     #[must_use]
     pub fn lost_between(&self, from: Timestamp, to: Timestamp) -> Vec<Lost> {
         let Some(fires) = self.fires(&self.excluded) else {
@@ -176,12 +175,12 @@ impl Compiled {
         lost.into_iter().map(entry).collect()
     }
 
-    /// The occurrences in `from..to` that excluded dates took away, one entry per date, at most
-    /// 1,000 entries and a million steps (`at_least` in the last one then).
+    /// The occurrences in `from..to` that fall on excluded dates, with one entry per date. It stops after 1,000 entries
+    /// or a million steps, and then sets `at_least` in the last entry.
     #[must_use]
     pub fn excluded_between(&self, from: Timestamp, to: Timestamp) -> Vec<Excluded> {
         let mut out: Vec<Excluded> = Vec::new();
-        // Asked at every firing, mostly of rules that exclude nothing.
+        // Fast path: this runs at every firing, and most rules exclude nothing.
         if self.excluded.is_empty() {
             return out;
         }
@@ -229,12 +228,11 @@ impl Compiled {
         let Some(next) = later.find(|later| *later > day) else {
             return Timestamp::MAX;
         };
-        // A clock change may put the date's first instant up to three hours before where its
-        // midnight is read.
+        // Leave a margin, because a clock change can make a date begin up to three hours before its computed midnight.
         seconds(self.zone.read(next * DAY).instant() - 3 * 3_600 - 1)
     }
 
-    /// An instant on the rule's wall clock, as `2026-03-29T03:00:00+02:00[Europe/Berlin]`.
+    /// Formats an instant in the rule's time zone, such as `2026-03-29T03:00:00+02:00[Europe/Berlin]`.
     #[must_use]
     pub fn local(&self, at: Timestamp) -> String {
         let ms = at.millis();
@@ -266,7 +264,7 @@ impl Compiled {
         if at > self.until {
             return None;
         }
-        // Cron rules leave out excluded dates while they search; the others step over them here.
+        // Cron and RRULE searches already skip excluded dates; other rules skip them here.
         if matches!(self.kind, Kind::Cron(_) | Kind::Rrule(_))
             || !excludes(&self.zone, excluded, at)
         {
@@ -325,7 +323,7 @@ impl Compiled {
         }
     }
 
-    /// An occurrence at an instant that no wall clock had to be asked for; none beyond the horizon.
+    /// Builds a regular occurrence at a fixed instant; `None` outside the supported years.
     fn plain(&self, at: i64) -> Option<Fire> {
         (0..HORIZON_END).contains(&at).then(|| Fire {
             nominal: Timestamp::from_millis(at),
@@ -346,8 +344,7 @@ impl Compiled {
         }
     }
 
-    /// The stretch of real time around an instant in which the wall clock shows one date, in
-    /// milliseconds.
+    /// The continuous period around an instant that has the same local date, as start and end in milliseconds.
     fn stretch(&self, at: i64) -> (i64, i64) {
         let t = at.div_euclid(1_000);
         let day = day_of(self.zone.label_at(t));

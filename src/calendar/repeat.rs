@@ -1,10 +1,10 @@
-//! ISO 8601 repeating intervals: `R5/2026-01-31T09:00:00/P1M`.
+//! Implements ISO 8601 repeating intervals, such as `R5/2026-01-31T09:00:00/P1M`. `R5` means five occurrences, and `R`
+//! or `R-1` repeats forever.
 //!
-//! Purpose: the n-th occurrence is the start plus n periods, counted from the start, so that a 31st
-//! that February cut short comes back in March. `R5` means five occurrences; `R` or `R-1` without a
-//! number has no end.
-//! Callers: `compiled`. Milliseconds for instants, seconds for labels.
-//! Invariants: occurrences never decrease with n; no occurrence lies beyond the year 2199.
+//! The n-th occurrence is the start plus n periods, so a monthly repeat on the 31st returns to the 31st after February.
+//! Instants are in milliseconds, and local times in seconds.
+//!
+//! Invariants: occurrences never decrease with n, and none lies after the year 2199.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use punctual_base::time::{Millis, duration};
 
 const POINTER: &str = "/iso8601";
 
-/// A compiled repeat.
+/// A compiled ISO 8601 repeating interval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
     /// The period has a fixed length.
@@ -29,25 +29,25 @@ pub(crate) enum Repeat {
     Calendar(CalendarRepeat),
 }
 
-/// A period on the wall clock.
+/// A repeating interval whose period is counted in local calendar days or months.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CalendarRepeat {
-    /// The first occurrence where an offset fixes it: it may be the second pass of a repeated local
-    /// time.
+    /// The first occurrence, if the start has an explicit offset. The offset can select the second occurrence of a
+    /// repeated local time.
     first: Option<i64>,
-    /// Label of the start.
+    /// Local time of the start, in seconds.
     start: i64,
     millis: i64,
     months: i64,
     days: i64,
-    /// Elapsed part of the period, in milliseconds per occurrence.
+    /// The period's fixed-length part (hours, minutes and seconds), in milliseconds.
     elapsed: i64,
     times: u64,
     zone: Arc<Zone>,
 }
 
 impl Repeat {
-    /// Reads the text. `zone` is the rule's; without one the start's own offset counts.
+    /// Parses a repeating interval. `zone` is the rule's time zone; without one, the start's own offset is used.
     pub(crate) fn parse(text: &str, zone: Option<&Arc<Zone>>) -> Result<Self, RuleError> {
         let max = limits::ISO8601_BYTES.longest();
         if text.len() > max {
@@ -104,7 +104,7 @@ impl Repeat {
 }
 
 impl CalendarRepeat {
-    /// The first occurrence at or after `from`, with what its label became.
+    /// The first occurrence at or after `from`, and how its local time resolved in the time zone.
     pub(crate) fn next(&self, from: i64) -> Option<(i64, Reading)> {
         self.nth(self.index_from(from))
     }
@@ -114,7 +114,7 @@ impl CalendarRepeat {
         self.nth(self.index_from(before).checked_sub(1)?)
     }
 
-    /// `Every 1 month, counted from 2026-01-31T09:00:00, 5 times`.
+    /// Describes the repeat, such as `Every 1 month, counted from 2026-01-31T09:00:00, 5 times`.
     pub(crate) fn describe(&self) -> String {
         let mut parts = Vec::new();
         for (n, unit) in [
@@ -140,7 +140,7 @@ impl CalendarRepeat {
         )
     }
 
-    /// The label and instant of the n-th occurrence, from 0.
+    /// The instant of the n-th occurrence (from 0), and how its local time resolved in the time zone.
     fn nth(&self, n: u64) -> Option<(i64, Reading)> {
         if n >= self.times {
             return None;
@@ -168,10 +168,10 @@ impl CalendarRepeat {
         within_horizon(at).then_some((at, reading))
     }
 
-    /// Position of the first occurrence at or after `t`. Those that do not exist count as later.
+    /// Finds the index of the first occurrence at or after `t` by binary search. Indexes past the last occurrence count
+    /// as later than `t`.
     fn index_from(&self, t: i64) -> u64 {
-        // Every occurrence but the first lies at least a day on, and the horizon has fewer days
-        // than this.
+        // Occurrences are at least a day apart, and the supported years have fewer than 2^17 days.
         let (mut low, mut high) = (0, 1 << 17);
         while low < high {
             let middle = (low + high) / 2;
@@ -210,7 +210,7 @@ impl Period {
             let (number, unit) = part
                 .split_at_checked(part.len().saturating_sub(1))
                 .ok_or_else(bad)?;
-            // Five digits reach beyond the horizon in any unit and keep the products small.
+            // Five digits cover all supported years in any unit, and keep the products from overflowing.
             let n: i64 = number
                 .parse()
                 .ok()
@@ -240,7 +240,7 @@ impl Period {
     }
 }
 
-/// `R`, `R-1`: no end. `R5`: five occurrences.
+/// Parses the repetition count: `R5` is five occurrences, and `R` or `R-1` is unlimited.
 fn read_count(text: &str) -> Result<Option<u64>, RuleError> {
     let bad = || refuse("the first part must be R, or R with a number from 1: R5/…");
     let number = text.strip_prefix(['R', 'r']).ok_or_else(bad)?;

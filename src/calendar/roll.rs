@@ -1,9 +1,9 @@
-//! Moving the occurrences of an excluded date to the next or previous included day.
+//! Moves ("rolls") the occurrences of an excluded date to the next or previous included day.
 //!
-//! Callers: `query`. Invariants:
-//! 1. An occurrence never rolls onto or across another day on which the rule names a time. So rolling keeps the order,
-//!    and no day gets the occurrences of two.
-//! 2. What does not roll is skipped, and `query` lists it as excluded.
+//! Invariants:
+//! 1. An occurrence never rolls onto or past another day that the rule matches. So rolling preserves order, and no day
+//!    gets the occurrences of two days.
+//! 2. An occurrence that cannot roll is skipped, and `query` lists it as excluded.
 
 use std::iter::successors;
 
@@ -18,7 +18,7 @@ use punctual_base::rule::Roll;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 
-/// No occurrence is further from the time that the rule names.
+/// Maximum distance between a rolled occurrence and its original time.
 pub(super) const REACH: Millis = Millis::days(ROLL_DAYS.max + 2);
 
 impl Compiled {
@@ -30,7 +30,7 @@ impl Compiled {
         if self.roll.is_none() {
             return Ok(());
         }
-        // The first day may be a part of one.
+        // Check two days, because the rule may start partway through the first.
         let is_dense = || {
             self.days_after(Timestamp::MIN)
                 .take(2)
@@ -100,14 +100,14 @@ impl Compiled {
         seconds(self.zone.read(day * DAY).instant())
     }
 
-    /// The times that the rule names from a day on, excluded or not.
+    /// The rule's matching times from `day` onwards, including those on excluded dates.
     fn named_from(&self, day: i64) -> impl Iterator<Item = Fire> {
         let mut at = self.midnight(day).minus(Millis(1));
         let next = move || self.next_in(at, &NONE).inspect(|fire| at = fire.nominal);
         std::iter::from_fn(next).filter(move |fire| day_of(fire.wall.0) >= day)
     }
 
-    /// Those of one day; none if there are too many to roll.
+    /// The rule's matching times on `day`; empty if there are too many to roll.
     fn named_on(&self, day: i64) -> Vec<Fire> {
         let mut all = self
             .named_from(day)
@@ -134,7 +134,7 @@ impl Compiled {
         let first = self.next_in(after, &NONE).map(|fire| day_of(fire.wall.0));
         let (back, ahead) = self.roll_range();
         successors(first, move |day| {
-            // This ends, because no day after the last supported year is excluded.
+            // The search terminates, because no day after the last supported year is excluded.
             let included = (day + 1 - back..i64::MAX).find(|day| !self.excluded.has(*day))?;
             self.first_day_from((included - ahead).max(day + 1))
         })
@@ -157,7 +157,7 @@ impl Compiled {
         }
     }
 
-    /// The day to which the occurrences of an excluded one move.
+    /// The day to which an excluded day's occurrences move.
     fn target(&self, day: i64) -> Option<i64> {
         let step = if self.roll == Some(Roll::Next) { 1 } else { -1 };
         let mut near = (0..=ROLL_DAYS.max.cast_signed()).map(|n| day + n * step);
@@ -170,7 +170,7 @@ impl Compiled {
             .then_some(target)
     }
 
-    /// What the occurrences of a day become, in order.
+    /// The rolled occurrences that originate on `day`, in order.
     fn rolled_from(&self, day: i64) -> Vec<Fire> {
         let Some(target) = self.target(day) else {
             return Vec::new();

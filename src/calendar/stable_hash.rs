@@ -1,29 +1,27 @@
-//! The hash behind `H` and jitter, fixed for ever.
-//!
-//! Purpose: spread schedules over fields and windows the same way on every node and in every
+//! Provides the hash behind `H` fields and jitter, which spreads schedules in the same way on every node and in every
 //! release.
-//! Callers: `cron::parse` (`H`), `compiled` (jitter).
-//! Invariant: a value returned here is a promise to users; it never changes (golden test below).
-//! XXH3-64 is a published, frozen algorithm.
+//!
+//! Invariant: the results never change, because users rely on their run times. XXH3-64 is a published, frozen
+//! algorithm, and a test below pins the values.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// What is kept of a schedule's identity (`tenant/schedule`).
+/// The hash of a schedule's identity (`tenant/schedule`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seed(u64);
 
 impl Seed {
-    /// From `tenant/schedule`.
+    /// Hashes an identity of the form `tenant/schedule`.
     pub(crate) fn of(identity: &str) -> Self {
         Self(xxh3_64(identity.as_bytes()))
     }
 
-    /// A number for a named purpose, such as the field that holds an `H`.
+    /// Hashes a name with this seed, such as the name of a cron field that contains `H`.
     pub(crate) fn for_name(self, name: &str) -> u64 {
         xxh3_64_with_seed(name.as_bytes(), self.0)
     }
 
-    /// A number for an instant in milliseconds.
+    /// Hashes an instant in milliseconds with this seed.
     pub(crate) fn for_instant(self, ms: i64) -> u64 {
         xxh3_64_with_seed(&ms.to_le_bytes(), self.0)
     }
@@ -35,7 +33,7 @@ mod tests {
 
     #[test]
     fn values_never_change_between_releases() {
-        // The published value for no input.
+        // The published XXH3-64 value for empty input.
         assert_eq!(Seed::of(""), Seed(0x2d06_8005_38d3_94c2));
         let seed = Seed::of("default/daily");
         assert_eq!(seed, Seed(3_613_087_532_180_983_179));

@@ -1,7 +1,6 @@
-//! What a person should know about a rule that is valid.
+//! Produces warnings for rules that are valid but may not do what the user expects.
 //!
-//! Callers: `preview`; API answers to create and update.
-//! Invariant: a warning never changes what fires. Codes are a closed set ([`WARNINGS`]).
+//! Invariants: a warning never changes when a rule fires, and its code is one of [`WARNINGS`].
 
 use super::civil::Wall;
 use super::compiled::{Compiled, CronRule, Kind};
@@ -13,7 +12,7 @@ use punctual_base::rule::Dialect;
 use punctual_base::time::date::days_in_month;
 use punctual_base::time::{Millis, Timestamp};
 
-/// How far ahead clock changes are looked at.
+/// How far ahead to check for clock changes.
 const LOOK_AHEAD: Millis = Millis(3 * 366 * 86_400_000);
 
 /// Codes that a [`Warning`] can carry.
@@ -31,17 +30,17 @@ pub const WARNINGS: &[&str] = &[
     "weekday_numbers",
 ];
 
-/// Something to know.
+/// A warning about a valid but possibly surprising rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// One of [`WARNINGS`].
     pub code: &'static str,
-    /// For people.
+    /// A message for users.
     pub detail: String,
 }
 
 impl Compiled {
-    /// The warnings, with clock changes of the three years after `from`.
+    /// The rule's warnings, considering clock changes in the three years after `from`.
     #[must_use]
     pub fn warnings_from(&self, from: Timestamp) -> Vec<Warning> {
         let mut out = Vec::new();
@@ -72,7 +71,8 @@ impl Compiled {
         out
     }
 
-    /// `start_at` beside an interval looks like its phase and is only a bound.
+    /// Warns if an interval's first run is not at `start_at`. Users may expect that, but runs are aligned to the
+    /// anchor.
     fn phase(&self, grid: &Interval) -> Option<Warning> {
         let start = Timestamp::from_millis(self.from);
         let first = self.next(start.minus(Millis(1)))?.nominal;
@@ -85,7 +85,7 @@ impl Compiled {
         is_bound.then(|| warning("interval_phase", detail))
     }
 
-    /// The first clock change that moves, drops or doubles an occurrence of a fixed-time rule.
+    /// Warns about the first clock change that moves, drops or repeats an occurrence of a fixed-time rule.
     fn clock_change(&self, rule: &CronRule, from: Timestamp) -> Option<Warning> {
         if rule.policy.wildcard {
             return None;
@@ -162,7 +162,7 @@ fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
         .any(|i| matches!(i, Item::Range { .. }));
     let last = 63 - bits.leading_zeros().min(63);
     let months = (1..=12u8).filter(|m| rule.labels.month_bits() >> m & 1 == 1);
-    // A common year, so that 29 February counts as a day that is sometimes missing.
+    // Use a non-leap year, so that 29 February counts as a day that is sometimes missing.
     let lacking = months
         .filter(|m| u32::from(days_in_month(2_027, *m)) < last)
         .count();
@@ -191,11 +191,11 @@ fn numbers(e: &Expr, out: &mut Vec<Warning>) {
     }
 }
 
-/// `* 3 * * *` is written for "at three" and fires sixty times.
+/// Warns about rules like `* 3 * * *`, which is usually meant as "at 03:00" but fires sixty times.
 fn every_minute(e: &Expr, out: &mut Vec<Warning>) {
     let one_hour = matches!(e.hour.items.as_slice(), [Item::Range { from, to, .. }] if from == to);
     let stepped = e.hour.starts_with_star && !e.hour.is_bare;
-    // A bare second says more, and has its own warning.
+    // A bare `*` in the seconds field is handled by a separate warning.
     let at_second = e.second.as_ref().is_none_or(|s| !s.is_bare);
     if at_second && e.minute.is_bare && (one_hour || stepped) {
         let detail = "the minute is *, so the rule fires sixty times in each matching hour; write 0 to fire once";

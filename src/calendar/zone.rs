@@ -1,26 +1,23 @@
-//! One time zone as a table of spans with a constant offset.
+//! Represents a time zone as a table of spans with a constant UTC offset, to convert between instants and local times
+//! in tens of nanoseconds. The table is expanded once from TZif data, including its recurring rule, up to the end
+//! of 2199.
 //!
-//! Purpose: map instants to wall-clock labels and back in tens of nanoseconds. The table is
-//! expanded once from TZif bytes, the recurring rule of the future included, up to the end of the
-//! year 2199.
-//! Callers: `zone_data` builds it; `fires`, `instant`, `repeat`, `compiled` read it.
 //! Invariants:
-//! 1. Spans are in order, the first begins before 1970, neighbours have different offsets.
-//! 2. `seen_until` grows from span to span: it is the highest label that the clock reached before
-//!    the span.
-//! 3. `repeats_from` is the lowest label that a later span shows again.
+//! 1. Spans are in order, the first begins before 1970, and neighbours have different offsets.
+//! 2. `seen_until` never decreases: it is the latest local time that the clock reached before the span.
+//! 3. `repeats_from` is the earliest local time that a later span shows.
 
 use super::civil::{DAY, END_LABEL};
 use punctual_base::rule::ZoneTable;
 
-/// Spans of one zone at most; a hostile table is refused, the busiest real zone has under 500.
+/// Maximum number of spans in a zone, to reject malicious data. Real zones have fewer than 500.
 const SPANS_MAX: usize = 5_000;
-/// First instant of the table: a month before the first label, so that 1970 has a past.
+/// Start of the table: a month before 1970, so that lookups at the start of 1970 have a margin.
 const TABLE_FROM: i64 = -31 * DAY;
-/// End of the table: a month after the last label.
+/// End of the table: a month after the last supported local time.
 const TABLE_TO: i64 = END_LABEL + 31 * DAY;
 
-/// A stretch of time with one offset. Seconds throughout.
+/// A period with a constant UTC offset. All fields are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     /// First instant; `i64::MIN / 4` in the first span.
@@ -29,38 +26,37 @@ pub(crate) struct Span {
     pub(crate) end: i64,
     /// Local minus UTC.
     pub(crate) offset: i64,
-    /// Offset of the span before (its own in the first).
+    /// The previous span's offset; in the first span, its own offset.
     pub(crate) offset_before: i64,
-    /// Highest label that an earlier span reached, exclusive.
+    /// The latest local time that an earlier span reached (exclusive).
     pub(crate) seen_until: i64,
-    /// Lowest label that a later span shows.
+    /// The earliest local time that any later span shows.
     pub(crate) repeats_from: i64,
 }
 
 impl Span {
-    /// Label at the start.
+    /// The local time at the start of the span.
     pub(crate) const fn first_label(&self) -> i64 {
         self.start.saturating_add(self.offset)
     }
 
-    /// Label at the end, exclusive.
+    /// The local time at the end of the span (exclusive).
     pub(crate) const fn end_label(&self) -> i64 {
         self.end.saturating_add(self.offset)
     }
 }
 
-/// What a label means in a zone.
+/// The result of converting a local time to an instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// One instant, or the first of several.
+    /// The instant of the local time, or the first instant if the time is repeated.
     At(i64),
-    /// None: the clock jumped over it. Read with the offset before the jump.
+    /// A clock change skips the local time. The instant uses the offset before the change.
     Gap(i64),
 }
 
 impl Reading {
-    /// The instant under the rule for single local times: lost ones move on by the gap, repeated
-    /// ones are the first.
+    /// The instant to use: a skipped time moves later by the gap, and a repeated time means its first occurrence.
     pub(crate) const fn instant(self) -> i64 {
         match self {
             Self::At(t) | Self::Gap(t) => t,
@@ -68,12 +64,12 @@ impl Reading {
     }
 }
 
-/// Bytes that are no usable zone.
+/// Error for invalid time zone data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Unreadable(pub(crate) String);
 
-/// A zone of a release. Cheap to share, never changes.
+/// An immutable time zone from one release of the time zone database.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Zone {
     name: String,
@@ -88,7 +84,7 @@ impl Zone {
         Ok(Self::from_changes(name, first, &changes))
     }
 
-    /// Expands what [`table_of`] made.
+    /// Expands a replicated table created by [`table_of`].
     pub(crate) fn from_table(name: &str, table: &ZoneTable) -> Result<Self, Unreadable> {
         let mut changes = table.changes.clone();
         if let Some(&(last, _)) = changes.last().filter(|_| !table.tail.is_empty()) {
@@ -101,7 +97,7 @@ impl Zone {
         Ok(Self::from_changes(name, table.first, &changes))
     }
 
-    /// From a first offset and (instant, new offset) pairs in order.
+    /// Builds a zone from its initial offset and its (instant, new offset) pairs in time order.
     pub(crate) fn from_changes(name: &str, first: i64, changes: &[(i64, i64)]) -> Self {
         let mut spans = Vec::with_capacity(changes.len() + 1);
         let mut span = Span {
@@ -161,15 +157,15 @@ impl Zone {
         self.spans.get(self.index_at(t)).map_or(0, |s| s.offset)
     }
 
-    /// What the wall clock shows at an instant.
+    /// The local time at an instant.
     pub(crate) fn label_at(&self, t: i64) -> i64 {
         t.saturating_add(self.offset_at(t))
     }
 
-    /// The instant of a label: the first pass of a repeated one, the reading before the jump of a
-    /// lost one.
+    /// Converts a local time to an instant. A repeated time gives its first occurrence, and a skipped time uses the
+    /// offset before the gap.
     pub(crate) fn read(&self, label: i64) -> Reading {
-        // Offsets stay within 26 hours, so two days around the label hold every candidate.
+        // Offsets are less than 26 hours, so every candidate span is within two days of the local time.
         let from = self.index_at(label.saturating_sub(2 * DAY));
         let to = self.index_at(label.saturating_add(2 * DAY));
         let near = self.spans.get(from..=to).unwrap_or(&[]);
@@ -186,7 +182,7 @@ impl Zone {
         }
     }
 
-    /// The stretches of real time, in order, in which the wall clock shows a date.
+    /// The ranges of instants whose local date is `day`, in order.
     pub(crate) fn stretches_of_day(&self, day: i64) -> impl Iterator<Item = (i64, i64)> {
         let (from, to) = (day * DAY, (day + 1) * DAY);
         let low = self.index_at(from - 2 * DAY);
@@ -196,13 +192,13 @@ impl Zone {
             .filter(|(a, b)| a < b)
     }
 
-    /// Whether two zones keep the same time throughout (aliases do).
+    /// Whether two zones always have the same offset, as aliases do.
     pub(crate) fn same_time(&self, other: &Self) -> bool {
         self.spans == other.spans
     }
 }
 
-/// The first offset, and each change of it.
+/// The zone's initial offset, and all later offset changes.
 fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable> {
     let from = jiff::Timestamp::from_second(TABLE_FROM).map_err(|e| Unreadable(e.to_string()))?;
     let first = i64::from(tz.to_offset(from).seconds());
@@ -221,7 +217,7 @@ fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable
                 "the time zone's clock changes are out of order, or there are more than {SPANS_MAX}"
             )));
         }
-        // Changes of name only do not matter to a clock.
+        // Ignore transitions that change only the zone's abbreviation.
         if offset != last {
             changes.push((at, offset));
         }
@@ -234,7 +230,8 @@ fn changes_by(posix: &str) -> Result<Vec<(i64, i64)>, Unreadable> {
     Ok(offsets(&tz)?.1)
 }
 
-/// TZif bytes without what no rule needs: years before 1970, abbreviations, and changes that their last line gives.
+/// Converts TZif data to a compact table. It drops years before 1970, abbreviations, and changes that follow from the
+/// trailing POSIX rule.
 pub(crate) fn table_of(bytes: &[u8]) -> Result<ZoneTable, Unreadable> {
     let tz = jiff::tz::TimeZone::tzif("", bytes).map_err(|e| Unreadable(e.to_string()))?;
     let (first, mut changes) = offsets(&tz)?;

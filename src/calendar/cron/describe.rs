@@ -1,6 +1,7 @@
-//! An expression in plain English.
+//! Describes a cron expression in plain English.
 //!
-//! Callers: `preview`. Invariant: says what fires, not how it was written; never wrong to be short.
+//! Invariant: the description says when the rule fires rather than how it was written, and never gives up accuracy for
+//! brevity.
 
 use std::collections::BTreeSet;
 
@@ -32,10 +33,10 @@ const WEEKDAYS: [&str; 7] = [
     "Friday",
     "Saturday",
 ];
-/// Times of day that are listed one by one.
+/// Maximum number of times of day that a description lists individually.
 const TIMES_MAX: usize = 6;
 
-/// `At 09:00 and 17:00, on Monday to Friday, in January.` without the zone.
+/// Describes an expression without its time zone, such as `At 09:00 and 17:00, on Monday to Friday, in January`.
 pub(crate) fn expr(e: &Expr, day_match: Option<DayMatch>) -> String {
     let mut parts = vec![times(e)];
     parts.extend(days(e, day_match));
@@ -80,7 +81,7 @@ fn times(e: &Expr) -> String {
     }
 }
 
-/// `09:00, 09:30 and 17:00` when they are few.
+/// Lists the times of day, such as `09:00, 09:30 and 17:00`; `None` if there are too many.
 fn listed_times(e: &Expr) -> Option<String> {
     let plain = |f: &FieldExpr, kind: Field| -> Option<Vec<u16>> {
         let mut v: Vec<u16> = f.items.iter().flat_map(|i| i.values(kind)).collect();
@@ -115,7 +116,7 @@ fn is_zero(f: &FieldExpr) -> bool {
     f.items == [Item::value(0)]
 }
 
-/// `every minute`, `every 5 minutes`, `at minute 5 and 20`.
+/// Describes a second or minute field, such as `every 5 minutes` or `at minute 5 and 20`.
 fn unit(f: &FieldExpr, kind: Field) -> String {
     let name = kind.name();
     match every_step(f) {

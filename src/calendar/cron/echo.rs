@@ -1,14 +1,12 @@
-//! An expression back as text, the way it was understood.
+//! Formats a parsed cron expression as normalised text. Weekdays appear by name and `H` as its resolved value, so users
+//! can see at once if they chose the wrong dialect.
 //!
-//! Purpose: the answer to a client shows weekdays by name and `H` as the value it became, so that a
-//! misread dialect shows at once. Callers: `preview`, `describe`.
-//! Invariant: in the Unix dialect the text reads back as an expression that matches the same
-//! labels.
+//! Invariant: parsed in the Unix dialect, the text matches the same local times as the original.
 
 use super::Expr;
 use super::field::{Field, FieldExpr, Item};
 
-/// The whole expression, without a zone prefix.
+/// Formats the whole expression, without a time zone prefix.
 pub(crate) fn expr(e: &Expr) -> String {
     let fields = [
         (e.second.as_ref(), Field::Second),
@@ -25,7 +23,7 @@ pub(crate) fn expr(e: &Expr) -> String {
     texts.collect::<Vec<_>>().join(" ")
 }
 
-/// One field.
+/// Formats one field.
 pub(crate) fn field(f: &FieldExpr, kind: Field) -> String {
     let items = f.items.iter().map(|i| item(*i, kind));
     items.collect::<Vec<_>>().join(",")
@@ -50,7 +48,7 @@ fn item(item: Item, kind: Field) -> String {
     }
 }
 
-/// A value, by name where the field has names that matter.
+/// Formats one value: weekdays by name, everything else as a number.
 pub(crate) fn value(v: u16, kind: Field) -> String {
     let wrapped = (v - kind.min()) % kind.size();
     match kind {

@@ -1,11 +1,10 @@
-//! The fields of an expression and the items in them.
+//! Defines the fields of a cron expression and the items in them.
 //!
-//! Callers: the siblings in `cron`. Invariant: an [`Item`] is already checked against its field;
-//! expanding it cannot fail.
+//! Invariant: a [`CronItem`] is already validated against its field, so expanding it cannot fail.
 
 use crate::civil::{FIRST_YEAR, LAST_YEAR};
 
-/// Which field of an expression.
+/// Identifies a field of a cron expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
     Second,
@@ -25,7 +24,7 @@ pub(crate) const MONTHS: [&str; 12] = [
 pub(crate) const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 impl Field {
-    /// For messages, and the name under which `H` is hashed: it must never change.
+    /// The field's name in messages. It is also hashed to resolve `H`, so it must never change.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Second => "second",
@@ -59,12 +58,12 @@ impl Field {
         }
     }
 
-    /// How many values.
+    /// The number of distinct values in the field.
     pub(crate) const fn size(self) -> u16 {
         self.max() - self.min() + 1
     }
 
-    /// Names of values, from the smallest; empty where there are none.
+    /// The names of the field's values in ascending order; empty for purely numeric fields.
     pub(crate) const fn names(self) -> &'static [&'static str] {
         match self {
             Self::Month => &MONTHS,
@@ -74,18 +73,19 @@ impl Field {
     }
 }
 
-/// One field.
+/// One parsed field of a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldExpr {
-    /// At least one.
+    /// The comma-separated items; never empty.
     pub(crate) items: Vec<Item>,
-    /// The text starts with `*`, or is `?`: the sign of a wildcard and of the AND rule.
+    /// Whether the text starts with `*` or is `?`. In a time field this makes the rule a wildcard rule; in a day field
+    /// it makes both day fields combine with AND.
     pub(crate) starts_with_star: bool,
     /// The text is exactly `*` or `?`: no restriction at all.
     pub(crate) is_bare: bool,
 }
 
-/// One item of a list.
+/// One comma-separated item of a cron field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Item {
     /// `*` or `*/step`.
@@ -108,7 +108,7 @@ pub(crate) enum Item {
 }
 
 impl Item {
-    /// One value.
+    /// An item that matches only the value `v`.
     pub(crate) const fn value(v: u16) -> Self {
         Self::Range {
             from: v,
@@ -117,7 +117,7 @@ impl Item {
         }
     }
 
-    /// The plain values of the item, wrapped into the field. Empty for the items that need a month.
+    /// The item's values, wrapped into the field's range. Empty for items that depend on the month (`L`, `W` and `#`).
     pub(crate) fn values(self, field: Field) -> impl Iterator<Item = u16> {
         let (from, to, step) = match self {
             Self::Star { step } => (field.min(), field.max(), step),

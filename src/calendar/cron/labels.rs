@@ -1,10 +1,9 @@
-//! The wall-clock labels that an expression matches.
+//! Finds and counts the local times that a cron expression matches. It uses one bit set per field, and one per month
+//! for the matching days.
 //!
-//! Purpose: `next`, `prev` and `count` over labels, on bit sets: one word per field, one word per
-//! month.
-//! Callers: `fires` (which adds the zone), `warnings`.
-//! Invariants: labels lie in 1970 to 2199; every call looks at each month of those years at most
-//! once; dates in `excluded` never match.
+//! Invariants:
+//! 1. Results lie in the years 1970 to 2199, and a call examines each month at most once.
+//! 2. Dates in `excluded` never match.
 
 use super::field::{Field, FieldExpr, Item};
 use super::{DayRule, Expr};
@@ -13,43 +12,43 @@ use crate::days::{Exclusions, NONE};
 use punctual_base::rule::DayMatch;
 use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month};
 
-/// A compiled expression.
+/// A cron expression compiled into bit sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Labels {
     seconds: u64,
     minutes: u64,
     hours: u64,
-    /// Bits 1 to 31.
+    /// The matching days of the month, as bits 1 to 31.
     month_days: u64,
-    /// Bits 1 to 12.
+    /// The matching months, as bits 1 to 12.
     months: u64,
-    /// Bits 0 to 6, Sunday first.
+    /// The matching weekdays, as bits 0 to 6 starting with Sunday.
     weekdays: u64,
     day_rule: DayRule,
-    /// The items that need a month; most expressions have none.
+    /// The items that depend on the month; most expressions have none.
     special: Option<Box<Special>>,
-    /// Bit 0 is 1970; `None` is every year.
+    /// The matching years, with bit 0 for 1970; `None` matches every year.
     years: Option<Box<[u64; 4]>>,
 }
 
-/// `L`, `W` and `#`.
+/// The compiled `L`, `W` and `#` items, whose days differ from month to month.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Special {
-    /// Bit n: the day n days before the last.
+    /// `L-n` items: bit n matches n days before the last day of the month.
     before_last: u64,
-    /// Bit d: the workday nearest to day d.
+    /// `W` items: bit d matches the workday nearest to day d.
     nearest: u64,
     last_workday: bool,
-    /// Weekday bits for the first to the fifth.
+    /// `#` items: the weekdays that match on their first to fifth occurrence in the month.
     nth: [u64; 5],
-    /// Weekday bits for the last.
+    /// `dL` items: the weekdays that match on their last occurrence in the month.
     last_of: u64,
 }
 
 /// One month: where it begins and which of its days match (bits 1 to 31).
 #[derive(Clone, Copy)]
 struct Month {
-    /// Day count of the first.
+    /// The first day of the month, in days since 1970.
     first: i64,
     days: u64,
 }
@@ -94,22 +93,22 @@ impl Labels {
         self.hours == (1 << 24) - 1
     }
 
-    /// Bits 1 to 12 of the months.
+    /// The matching months, as bits 1 to 12.
     pub(crate) const fn month_bits(&self) -> u64 {
         self.months
     }
 
-    /// Bits 1 to 31 of the plain days of the month.
+    /// The matching days of the month as bits 1 to 31, without `L` and `W` items.
     pub(crate) const fn month_day_bits(&self) -> u64 {
         self.month_days
     }
 
-    /// How many labels a matching day has.
+    /// The number of matching times on a matching day.
     pub(crate) const fn per_day(&self) -> u64 {
         (self.hours.count_ones() * self.minutes.count_ones() * self.seconds.count_ones()) as u64
     }
 
-    /// The first label at or after `from`.
+    /// The first matching local time at or after `from`.
     pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let from = from.max(FIRST_LABEL);
         if from >= END_LABEL {
@@ -130,7 +129,7 @@ impl Labels {
         Some(found * DAY + self.first_time())
     }
 
-    /// The last label at or before `from`.
+    /// The last matching local time at or before `from`.
     pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let from = from.min(END_LABEL - 1);
         if from < FIRST_LABEL {
@@ -151,7 +150,7 @@ impl Labels {
         Some(found * DAY + self.last_time())
     }
 
-    /// How many labels lie in `from..to`. Exact, and as cheap as looking at each month once.
+    /// Counts the matching local times in `from..to` exactly, examining each month once.
     pub(crate) fn count(&self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
         let (from, to) = (from.max(FIRST_LABEL), to.min(END_LABEL));
         if from >= to {
@@ -351,7 +350,7 @@ impl Special {
         for before in each_bit(self.before_last).filter(|b| *b < length) {
             days |= 1 << (length - before);
         }
-        // A day that the month lacks has no nearest workday: short months are skipped, not clamped.
+        // A day that does not exist in this month has no nearest workday, so short months are skipped.
         for day in each_bit(self.nearest).filter(|d| *d <= length) {
             days |= 1 << nearest_workday(day, length, starts_on);
         }
@@ -374,10 +373,10 @@ impl Special {
 /// The Monday-to-Friday day nearest to `day`, not leaving the month.
 fn nearest_workday(day: u32, length: u32, starts_on: u32) -> u32 {
     match (starts_on + day - 1) % 7 {
-        // Sunday: Monday, or back to Friday at the end of the month.
+        // A Sunday moves to Monday, or back to Friday at the end of the month.
         0 if day == length => day - 2,
         0 => day + 1,
-        // Saturday: Friday, or on to Monday at the start.
+        // A Saturday moves to Friday, or forward to Monday at the start of the month.
         6 if day == 1 => day + 2,
         6 => day - 1,
         _ => day,
@@ -387,7 +386,7 @@ fn nearest_workday(day: u32, length: u32, starts_on: u32) -> u32 {
 /// Bits 1 to 35 of the days that fall on the given weekdays.
 fn weekdays_of_month(weekdays: u64, starts_on: u32) -> u64 {
     let turned = (weekdays >> starts_on | weekdays << (7 - starts_on)) & 0x7f;
-    // Five copies, seven bits apart.
+    // The multiplication repeats the seven-bit week five times.
     (turned * 0x1020_4081) << 1
 }
 

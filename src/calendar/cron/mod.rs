@@ -1,11 +1,8 @@
-//! Cron expressions: reading them, what they match, and saying them in words.
+//! Parses, matches and describes cron expressions in three dialects. This module works only with local times;
+//! `clock_changes` applies the time zone.
 //!
-//! Purpose: from text in one of three dialects to [`labels::Labels`], a set of wall-clock labels
-//! with `next`, `prev` and `count`. Nothing here knows a zone; clock changes are the business of
-//! `fires`.
-//! Callers: `compiled`, `preview`.
-//! Reading order: `parse` (text to [`Expr`]), `labels` (what it matches), `echo` (back to text),
-//! `describe` (to English).
+//! Reading order: `parse` (text to [`CronExpr`]), `matcher` (matching times), `render` (back to text), `describe` (to
+//! English).
 
 pub(crate) mod describe;
 pub(crate) mod echo;
@@ -18,30 +15,29 @@ use punctual_base::rule::{DayMatch, Dialect};
 
 use field::FieldExpr;
 
-/// A cron expression, read. `H` is already a value.
+/// A parsed cron expression, with `H` already resolved to a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Expr {
-    /// The dialect it was read in.
     pub(crate) dialect: Dialect,
     /// Zone of a `CRON_TZ=` or `TZ=` prefix.
     pub(crate) zone_prefix: Option<String>,
-    /// `None` when the expression has no such field: it fires at second 0.
+    /// `None` if the expression has no seconds field, in which case it fires at second 0.
     pub(crate) second: Option<FieldExpr>,
     pub(crate) minute: FieldExpr,
     pub(crate) hour: FieldExpr,
     pub(crate) day_of_month: FieldExpr,
     pub(crate) month: FieldExpr,
     pub(crate) day_of_week: FieldExpr,
-    /// `None` when the expression has no such field: every year.
+    /// `None` if the expression has no year field, in which case every year matches.
     pub(crate) year: Option<FieldExpr>,
 }
 
-/// How the two day fields combine in the end.
+/// How the day-of-month and day-of-week fields are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DayRule {
-    /// A day must be in both (one of them is often "every day").
+    /// A day must match both fields (one of which is often `*`).
     Both,
-    /// A day must be in one of them.
+    /// A day must match at least one of the fields.
     Either,
     /// Only the day of the month counts.
     MonthDayOnly,
@@ -50,8 +46,8 @@ pub(crate) enum DayRule {
 }
 
 impl Expr {
-    /// Whether the rule follows real time through clock changes: second, minute or hour starts with
-    /// `*`.
+    /// Whether the second, minute or hour field starts with `*`. Such a rule follows elapsed time through clock
+    /// changes.
     pub(crate) fn is_wildcard(&self) -> bool {
         self.second.as_ref().is_some_and(|f| f.starts_with_star)
             || self.minute.starts_with_star
@@ -63,13 +59,13 @@ impl Expr {
         !self.day_of_month.is_bare && !self.day_of_week.is_bare
     }
 
-    /// How the day fields combine, given an explicit wish.
+    /// How the day fields combine, given the rule's optional `day_match` setting.
     pub(crate) fn day_rule(&self, wish: Option<DayMatch>) -> DayRule {
         let star = self.day_of_month.starts_with_star || self.day_of_week.starts_with_star;
         match wish {
             Some(DayMatch::And) => DayRule::Both,
             None if star || !self.restricts_both_day_fields() => DayRule::Both,
-            // A bare star restricts nothing, and "every day or Monday" is not what anybody means.
+            // Ignore a bare `*`: combined with OR it would match every day, which users never intend.
             Some(DayMatch::Or) if self.day_of_month.is_bare => DayRule::WeekdayOnly,
             Some(DayMatch::Or) if self.day_of_week.is_bare => DayRule::MonthDayOnly,
             Some(DayMatch::Or) | None => DayRule::Either,

@@ -1,7 +1,8 @@
-//! From text to [`Expr`].
+//! Parses a cron expression into a [`CronExpr`].
 //!
-//! Invariants: total (any text gives an answer, in time linear in its length, which is bounded);
-//! every refusal names the field, the character counted from 1, and what to write instead.
+//! Invariants:
+//! 1. Parsing never panics, and takes time linear in the text's length, which is limited.
+//! 2. Every error names the field, the character position (from 1), and what to write instead.
 
 use super::field::{Field, FieldExpr, Item};
 use super::parse_item::digits;
@@ -12,7 +13,7 @@ use crate::stable_hash::Seed;
 use punctual_base::limits;
 use punctual_base::rule::Dialect;
 
-/// Where errors point.
+/// The JSON pointer used in cron errors.
 pub(crate) const POINTER: &str = "/cron";
 
 /// Aliases of the Unix dialect.
@@ -26,7 +27,7 @@ pub(crate) const ALIASES: [(&str, &str); 7] = [
     ("@annually", "0 0 1 1 *"),
 ];
 
-/// systemd's words for what the aliases mean.
+/// systemd's `OnCalendar` shorthands, which are recognised to give a helpful error.
 const ON_CALENDAR_WORDS: [&str; 9] = [
     "minutely",
     "hourly",
@@ -41,10 +42,10 @@ const ON_CALENDAR_WORDS: [&str; 9] = [
 
 type Errors = Vec<RuleError>;
 
-/// Reads an expression.
+/// Parses a cron expression.
 ///
 /// # Errors
-/// Everything found wrong, at least one entry.
+/// All problems found; the list is never empty.
 pub(crate) fn parse(text: &str, dialect: Dialect, seed: Seed) -> Result<Expr, Errors> {
     check_characters(text).map_err(one)?;
     let (zone_prefix, start) = split_prefix(text).map_err(one)?;
@@ -76,7 +77,7 @@ pub(super) fn syntax(detail: impl Into<String>) -> RuleError {
     RuleError::new(POINTER, Code::Syntax, detail)
 }
 
-/// Length first, so that nothing later depends on how long the text is; then the alphabet.
+/// Checks the text's length, which limits the cost of all later steps, and then its characters.
 fn check_characters(text: &str) -> Result<(), RuleError> {
     let max = limits::CRON_CHARACTERS.longest();
     if text.len() > max && text.chars().count() > max {
@@ -105,7 +106,7 @@ fn check_characters(text: &str) -> Result<(), RuleError> {
     Err(RuleError::new(POINTER, Code::Character, detail))
 }
 
-/// A `CRON_TZ=` or `TZ=` prefix and where the rest begins.
+/// Returns the zone of a `CRON_TZ=` or `TZ=` prefix, if there is one, and the offset of the remaining text.
 fn split_prefix(text: &str) -> Result<(Option<String>, usize), RuleError> {
     let lead = text.len() - text.trim_start().len();
     let body = text.trim_start();
@@ -146,7 +147,7 @@ const fn dialect_of_alias(_: Dialect) -> Dialect {
     Dialect::Unix
 }
 
-/// Takes `cron(…)` off in the EventBridge dialect, refuses it and `rate(…)` elsewhere.
+/// Strips the `cron(…)` wrapper in the EventBridge dialect and rejects it in other dialects. Always rejects `rate(…)`.
 fn unwrap_call<'t>(
     text: &'t str,
     body: &'t str,
@@ -176,7 +177,7 @@ fn unwrap_call<'t>(
     Ok((text.get(offset + 5..end - 1).unwrap_or(""), offset + 5))
 }
 
-/// `rate(5 minutes)`, with the interval that it means.
+/// Builds the error for an expression like `rate(5 minutes)`, suggesting the equivalent `every` rule.
 fn refuse_rate(text: &str) -> RuleError {
     let inner = text.get(5..).unwrap_or("").trim_end_matches(')');
     let mut words = inner.split_whitespace();
@@ -195,7 +196,7 @@ fn refuse_rate(text: &str) -> RuleError {
     RuleError::new(POINTER, Code::Unsupported, detail)
 }
 
-/// Notations of other programs that could be taken for broken cron.
+/// Rejects other schedulers' notations with a specific error, rather than as malformed cron.
 fn refuse_foreign(text: &str) -> Result<(), RuleError> {
     if text.contains('~') {
         return Err(Notation::RandomRange.refuse(POINTER));
@@ -295,7 +296,8 @@ fn fields_of(
     Ok(expr)
 }
 
-/// People who count five fields and write six read the sixth as something else.
+/// Adds a hint that the first field is seconds, because users who write six fields often expect the extra one to come
+/// last.
 fn hint_at_layout(e: &mut RuleError, field: Field, layout: &[Field]) {
     let seconds_first = layout.first() == Some(&Field::Second);
     let late = matches!(field, Field::Month | Field::DayOfWeek | Field::Year);
@@ -306,7 +308,8 @@ fn hint_at_layout(e: &mut RuleError, field: Field, layout: &[Field]) {
     }
 }
 
-/// The rules about `?`: where a dialect demands it, and where it hides a wrong weekday number.
+/// Checks the use of `?`. Quartz and EventBridge require it in exactly one day field. In the Unix dialect, it makes
+/// numeric weekdays ambiguous.
 fn check_question_marks(
     expr: &Expr,
     layout: &[Field],
@@ -326,7 +329,7 @@ fn check_question_marks(
     let Some((text, at)) = place.and_then(|i| texts.get(i)) else {
         return Ok(());
     };
-    // A step or an ordinal is no weekday, so only digits before them count.
+    // Digits after `/` or `#` are a step or an ordinal, not a weekday.
     let numbered = text.split(',').any(|item| {
         let days = item.split(['/', '#']).next().unwrap_or("");
         days.bytes().any(|b| b.is_ascii_digit())

@@ -1,7 +1,6 @@
-//! From the text of one field to its items.
+//! Parses the text of one cron field into its items.
 //!
-//! Callers: `parse`. Invariant: total; positions in messages count characters of the whole
-//! expression from 1.
+//! Invariants: parsing never panics. Positions in error messages count from 1, within the whole expression.
 
 use super::field::{Field, FieldExpr, Item};
 use super::parse::{POINTER, Placed, syntax};
@@ -10,7 +9,7 @@ use crate::foreign::Notation;
 use crate::stable_hash::Seed;
 use punctual_base::rule::Dialect;
 
-/// What an item is read against.
+/// Parses one comma-separated item of a cron field.
 #[derive(Clone, Copy)]
 struct Context<'t> {
     field: Field,
@@ -22,7 +21,7 @@ struct Context<'t> {
     at: usize,
 }
 
-/// A number or a name.
+/// A field value, written as a number or as a name such as `MON`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Value {
     number: u16,
@@ -108,13 +107,13 @@ impl<'t> Context<'t> {
         Ok(Item::Question)
     }
 
-    /// `H`, `H/n`, `H(a-b)`, `H(a-b)/n`: one stable value, or a stable phase of a step.
+    /// Parses `H`, `H/n`, `H(a-b)` or `H(a-b)/n`. A stable hash chooses the value, or the start of the steps.
     fn hash(self, rest: &str) -> Result<Item, RuleError> {
         if self.field == Field::Year {
             return Err(self.refuse("H cannot be used in the year field: list the years"));
         }
         let (low, high, rest) = match rest.strip_prefix('(') {
-            // Every month has 28 days; a hash must not make a schedule skip months.
+            // Choose only days 1 to 28, so that the hash never makes a schedule skip short months.
             None if self.field == Field::DayOfMonth => (1, 28, rest),
             None => (self.field.min(), self.field.max(), rest),
             Some(inner) => {
@@ -150,7 +149,7 @@ impl<'t> Context<'t> {
         }
     }
 
-    /// `L`, `L-n`, `LW`, `nW`.
+    /// Parses the day-of-month items `L`, `L-n`, `LW` and `nW`.
     fn month_day_special(self) -> Result<Option<Item>, RuleError> {
         let upper = self.text.to_ascii_uppercase();
         if upper == "L" {
@@ -184,7 +183,7 @@ impl<'t> Context<'t> {
         }
     }
 
-    /// `d#n`, `dL`, and Quartz's lone `L`.
+    /// Parses the day-of-week items `d#n` and `dL`, and Quartz's lone `L`.
     fn weekday_special(self) -> Result<Option<Item>, RuleError> {
         if self.text.eq_ignore_ascii_case("L") {
             return match self.dialect {
@@ -217,7 +216,7 @@ impl<'t> Context<'t> {
         Ok(u8::try_from(v).unwrap_or(0))
     }
 
-    /// `a`, `a-b`, `a/n`, `a-b/n`.
+    /// Parses `a`, `a-b`, `a/n` or `a-b/n`.
     fn range(self) -> Result<Item, RuleError> {
         let (range, step) = match self.text.split_once('/') {
             None => (self.text, None),
@@ -227,7 +226,7 @@ impl<'t> Context<'t> {
             let from = self.value(range)?.number;
             return Ok(match step {
                 None => Item::value(from),
-                // 7 is Sunday, beyond where the weekday field ends.
+                // `from` can exceed the field's maximum, because Sunday may be written as 7.
                 Some(step) => Item::Range {
                     from,
                     to: self.field.max().max(from),
@@ -238,7 +237,7 @@ impl<'t> Context<'t> {
         let (from, to) = (self.value(from)?, self.value(to)?);
         let mut end = to.number;
         if from.number > end {
-            // Sunday at the end of a range is the seventh day, and named ranges go round.
+            // Ranges of weekday or month names, such as `FRI-SUN`, wrap around.
             if !self.wraps() || !(from.named || to.named) {
                 return Err(self.refuse_backwards(from, to));
             }
@@ -371,7 +370,7 @@ impl<'t> Context<'t> {
     }
 }
 
-/// A number of at most six digits.
+/// Parses a number of at most six digits.
 pub(super) fn digits(text: &str) -> Option<u32> {
     let fits = (1..=6).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit());
     if fits { text.parse().ok() } else { None }

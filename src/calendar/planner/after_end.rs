@@ -1,10 +1,12 @@
-//! Rules that count from the end of the previous execution.
+//! Plans `after_end` rules, which count from the end of the previous execution.
 //!
-//! Apply plans the next occurrence itself when the last open execution ends; what is left for the planner is the first one,
-//! the one that is due, and edits and pauses in between. Callers: the planner beside it.
+//! The state machine sets the next occurrence itself when the last open execution ends. The planner handles only the
+//! first occurrence, the one that is due, and edits and pauses.
+//!
 //! Invariants:
-//! 1. At most one occurrence is undecided, and none is planned while an execution of the schedule is open.
-//! 2. A plan without a next occurrence leaves it to apply: after the end of what is open, or counted from now.
+//! 1. At most one occurrence is pending, and none is planned while an execution of the schedule is open.
+//! 2. If a plan has no next occurrence, the state machine computes it: from the end of the open executions, or else
+//!    from now.
 
 use super::Decision;
 use crate::Compiled;
@@ -14,7 +16,7 @@ use punctual_model::execution::Cause;
 use punctual_model::policy::{Misfire, MisfirePolicy};
 use punctual_model::schedule::{Planned, ScheduleStatus, SkipReason, SkipRecord};
 
-/// Decides the occurrence that is due. `held`: its tenant or the cluster is paused.
+/// Runs or skips the occurrence that is due. `held` means that the tenant or cluster is paused.
 pub(super) fn fire(
     misfire: &MisfirePolicy,
     compiled: &Compiled,
@@ -22,7 +24,7 @@ pub(super) fn fire(
     now: Timestamp,
     held: bool,
 ) -> Decision {
-    // Apply counts milliseconds only, so an excluded date is met here.
+    // The state machine only adds the delay, so excluded dates must be checked here.
     let allowed = at_or_after(compiled, due.nominal_at);
     if allowed.is_none_or(|at| at > due.nominal_at) {
         let next = allowed.map(planned);
@@ -48,8 +50,8 @@ pub(super) fn fire(
     decided(due, step, None)
 }
 
-/// Plans a schedule whose definition changed at `now`: from the last end, or from the occurrence decided last, whichever
-/// is later; so an edit does not put it off.
+/// Plans a schedule whose definition changed at `now`. The delay counts from the last execution's end or the last
+/// handled occurrence, whichever is later, so an edit does not postpone the next run.
 pub(super) fn replan(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp) -> Plan {
     let next = expected(status, compiled).and_then(|at| at_or_after(compiled, at.max(now)));
     Plan {
@@ -58,7 +60,7 @@ pub(super) fn replan(status: &ScheduleStatus, compiled: &Compiled, now: Timestam
     }
 }
 
-/// Plans the end of a pause at `now`. The one occurrence that fell into it is skipped, unless it is caught up.
+/// Plans a resume at `now`. An occurrence missed during the pause is skipped, unless `catches_up` is set.
 pub(super) fn resume(
     status: &ScheduleStatus,
     compiled: &Compiled,
@@ -84,7 +86,7 @@ pub(super) fn resume(
     }
 }
 
-/// When the next occurrence is, or would have been; `None` while something is open, and when the rule is over.
+/// The time of the next occurrence, which may be in the past; `None` if an execution is open or the rule has ended.
 fn expected(status: &ScheduleStatus, compiled: &Compiled) -> Option<Timestamp> {
     if !status.open.is_empty() {
         return None;
@@ -97,7 +99,7 @@ fn expected(status: &ScheduleStatus, compiled: &Compiled) -> Option<Timestamp> {
     compiled.next(from).map(|fire| fire.nominal)
 }
 
-/// The first instant at or after `at` that the rule's bounds and excluded dates allow.
+/// The first instant at or after `at` that `start_at`, `end_at` and the excluded dates allow.
 fn at_or_after(compiled: &Compiled, at: Timestamp) -> Option<Timestamp> {
     let delay = compiled.after_end()?;
     compiled.next(at.minus(delay)).map(|fire| fire.nominal)
@@ -176,7 +178,7 @@ mod tests {
         ended(&mut status, at("2026-03-01T09:20:00Z"));
         let second = at("2026-03-01T10:20:00Z");
         assert_eq!(next(&status, "2026-03-01T09:30:00Z"), Some(second));
-        // A shorter delay has passed already: now.
+        // The delay has already passed, so the next run is now.
         let now = at("2026-03-01T12:00:00Z");
         assert_eq!(next(&status, "2026-03-01T12:00:00Z"), Some(now));
         status.open.push(ExecutionId::new("f").expect("a name"));

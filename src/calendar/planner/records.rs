@@ -1,11 +1,11 @@
-//! What is noted of occurrences that do not run.
+//! Builds the skip records for occurrences that do not run.
 
 use crate::Compiled;
 use crate::planner::{COUNT_MAX, RECORDS_MAX};
 use punctual_base::time::Timestamp;
 use punctual_model::schedule::{SkipReason, SkipRecord};
 
-/// One record for the occurrences from the one at `from` to before `end`.
+/// Builds one skip record for the occurrences in `from..end`. `from` must be an occurrence.
 pub(super) fn run(
     compiled: &Compiled,
     from: Timestamp,
@@ -29,7 +29,7 @@ pub(super) fn run(
     })
 }
 
-/// Nominal times in [`from`, `to`) that never run: on excluded dates, and at wall times that a clock change removed.
+/// Builds skip records for the times in `from..to` that fall on excluded dates or that a clock change skipped.
 pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<SkipRecord> {
     let excluded = |e: crate::Excluded| SkipRecord {
         from: e.from,
@@ -58,7 +58,7 @@ pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<
     records
 }
 
-/// Lost wall times as a skip record keeps them: one, or the first and the last with a slash between them.
+/// Formats skipped local times for a skip record: a single time, or `first/last`.
 fn local_span(first: &str, last: &str) -> String {
     if first == last {
         return first.to_owned();
@@ -66,13 +66,13 @@ fn local_span(first: &str, last: &str) -> String {
     format!("{first}/{last}")
 }
 
-/// The first and the last of lost wall times that a skip record keeps as one text.
+/// Splits a skip record's `local` text into the first and last skipped local time.
 #[must_use]
 pub fn local_ends(local: &str) -> (&str, &str) {
     local.split_once('/').unwrap_or((local, local))
 }
 
-/// Joins the records beyond the bound into the last one, so that their number never grows with the gap.
+/// Merges all records beyond [`RECORDS_MAX`] into the last one, so that a long outage cannot produce more records.
 fn joined(mut records: Vec<SkipRecord>) -> Vec<SkipRecord> {
     let rest = records.split_off(records.len().min(RECORDS_MAX));
     if let Some(last) = records.last_mut() {

@@ -1,8 +1,9 @@
-//! Where a schedule goes on when a calendar or the zone data changed under its rule.
+//! Replans a schedule after a change to a calendar or to the time zone data that its rule uses.
 //!
-//! Callers: the leader. Invariants:
-//! 1. Nominal times up to the change are decided as before it: nothing of the past is caught up.
-//! 2. An occurrence that the change moves across its own instant runs once. It is known by the wall time that the rule names.
+//! Invariants:
+//! 1. Scheduled times up to the change follow the old data, so no past time is caught up.
+//! 2. An occurrence that moves from before the moment of the change to after it, or the reverse, runs exactly once. It
+//!    is identified by the local time that the rule names.
 
 use std::iter::successors;
 
@@ -13,8 +14,8 @@ use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Planned, ScheduleStatus};
 
-/// Plans a schedule that is not paused, whose rule read as `former` until `changed` and reads as `new` since. What was due
-/// by then is decided already.
+/// Replans a schedule that is not paused. Its rule compiled to `former` until the time `changed`, and to `new`
+/// afterwards. The occurrences that were due by then must already be handled.
 #[must_use]
 pub fn plan_change(
     status: &ScheduleStatus,
@@ -28,7 +29,8 @@ pub fn plan_change(
     let mut steps: Vec<Step> = remains.skipped.into_iter().map(Step::Skip).collect();
     let cause = Cause::Due;
     steps.extend(remains.kept.map(|planned| Step::Create { planned, cause }));
-    // Not simply the cursor: an earlier change may have passed over an occurrence that had run.
+    // Use the planned next time rather than the cursor, because an earlier replan may have passed over an occurrence
+    // that had already run.
     let edge = status
         .next
         .map_or(Timestamp::MAX, |next| next.nominal_at.max(soon));
@@ -54,7 +56,8 @@ pub fn plan_change(
     }
 }
 
-/// Whether a schedule that has come as far as `reached` is past `other` too. A roll moves all occurrences of a day.
+/// Whether handling the occurrence `reached` implies that `other` is handled too. Rolling moves all of a day's
+/// occurrences together.
 fn covers(reached: &Fire, other: &Fire) -> bool {
     let rolls = [reached.reason, other.reason].contains(&FireReason::Rolled);
     other.wall == reached.wall || (rolls && other.wall < reached.wall)

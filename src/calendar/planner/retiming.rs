@@ -1,6 +1,6 @@
-//! Where a schedule goes on after the clock was set.
+//! Replans a schedule after a clock correction.
 //!
-//! Callers: the leader. Invariant: a rule keeps either its spacing or its times of day. What a forward correction leaps over is
+//! Invariant: a rule keeps either its interval or its times of day. Occurrences that a forward correction skips are
 //! left to the misfire policy.
 
 use crate::Compiled;
@@ -11,10 +11,11 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::schedules::{Plan, RetimeSchedule};
 use punctual_model::schedule::{Planned, Schedule, ScheduleStatus};
 
-/// A shorter `every` is a pulse, which must not stop for as long as the clock went back. From here on its anchor means a time of day.
+/// An `every` rule shorter than this keeps its interval, so it does not stall when the clock is set back. Longer rules
+/// keep the time of day given by their anchor.
 const PULSE_BELOW: Millis = Millis::hours(1);
 
-/// `None`: the schedule goes by the latest correction already.
+/// Builds the command that adjusts a schedule to the latest clock correction; `None` if it is already adjusted.
 #[must_use]
 pub fn plan_retime(
     schedule: &Schedule,
@@ -38,8 +39,8 @@ pub fn plan_retime(
     })
 }
 
-/// The plan of a rule that keeps its spacing, and how far its times move. One that waits for its start or for the end of
-/// excluded dates waits for a calendar time.
+/// The plan and time shift for a rule that keeps its interval. Returns `None` if the rule follows calendar time, which
+/// includes waiting for `start_at` or for the end of excluded dates.
 fn spaced(
     schedule: &Schedule,
     status: &ScheduleStatus,
@@ -54,7 +55,8 @@ fn spaced(
                 && status
                     .next
                     .is_none_or(|next| next.nominal_at.since(status.cursor) <= every);
-            // No nominal time comes twice: workers tell occurrences apart by them.
+            // Shift by an extra millisecond if a scheduled time would repeat, because workers identify occurrences by
+            // that time.
             let repeats = by < 0 && by.unsigned_abs().is_multiple_of(every.0);
             (every < PULSE_BELOW && is_running).then_some(by + i64::from(repeats))?
         }
@@ -71,7 +73,7 @@ fn spaced(
         .end_at
         .zip(next)
         .is_some_and(|(end, next)| next.nominal_at > end);
-    // An edit since the correction has planned by the new time already.
+    // An edit after the correction has already planned with the corrected time.
     let is_edited = status.cursor.shifted(by) > set_to;
     let cursor = status.cursor.shifted(shift);
     (has_begun && !is_over && !is_edited).then_some((Plan { cursor, next }, shift))

@@ -1,4 +1,4 @@
-//! Undecided occurrences that are due: which of them run, and what is noted of the others.
+//! Applies the misfire policy to a schedule's due occurrences, choosing which run and which are recorded as skipped.
 
 use crate::Compiled;
 use crate::planner::records::{quiet, run};
@@ -10,7 +10,7 @@ use punctual_model::execution::Cause;
 use punctual_model::policy::{Misfire, MisfirePolicy};
 use punctual_model::schedule::{CatchingUp, Planned, SkipReason, SkipRecord};
 
-/// The undecided occurrences that are due.
+/// A schedule's occurrences that are due but have not been run or skipped yet.
 pub(super) struct Span<'a> {
     pub(super) compiled: &'a Compiled,
     pub(super) cursor: Timestamp,
@@ -19,8 +19,8 @@ pub(super) struct Span<'a> {
 }
 
 impl Span<'_> {
-    /// Decides what is due, by the misfire policy when the oldest of it is late. `gap`: it belongs to one that is being caught
-    /// up. Answers what is left of such a gap.
+    /// Runs or skips the due occurrences, using the misfire policy if the oldest is late. `gap` is a catch-up in
+    /// progress. Also returns the part of a catch-up that remains.
     pub(super) fn fire(
         &self,
         misfire: &MisfirePolicy,
@@ -60,8 +60,8 @@ impl Span<'_> {
         (decision, None)
     }
 
-    /// Creates the first of `kept`, the occurrences of `gap` that run, each due some time after the one before it. What is
-    /// before them is skipped.
+    /// Creates executions for the first occurrences in `kept`, with due times spaced by the catch-up rate. Earlier
+    /// occurrences are skipped.
     fn drip(
         &self,
         misfire: &MisfirePolicy,
@@ -99,7 +99,8 @@ impl Span<'_> {
         due
     }
 
-    /// The first due occurrences that are at most `threshold` late, although the oldest one is later than that.
+    /// The earliest due occurrences that are at most `threshold` late. Call this only if the oldest occurrence is later
+    /// than that.
     fn within(&self, threshold: Millis) -> Vec<Planned> {
         let edge = self.now.minus(threshold);
         // Jitter ends before the next nominal time, so at most one occurrence before the edge is due after it.
@@ -158,7 +159,7 @@ impl Span<'_> {
         kept
     }
 
-    /// Decides the whole span: creates `kept` (its newest ones, or none) and skips what is before them.
+    /// Creates executions for `kept` and skips all earlier due occurrences. If `kept` is empty, all are skipped.
     pub(super) fn decide(&self, kept: &[Planned], reason: SkipReason, cause: Cause) -> Decision {
         let last = kept.last().copied().unwrap_or_else(|| self.last());
         let run = match kept.first() {
@@ -170,13 +171,13 @@ impl Span<'_> {
         self.assemble(skips, kept, last.nominal_at, cause)
     }
 
-    /// Creates `due`, the oldest of the span.
+    /// Creates executions for `due`, which are the oldest due occurrences.
     fn decide_upto(&self, due: &[Planned], cause: Cause) -> Decision {
         let last = due.last().copied().unwrap_or(self.oldest);
         self.assemble(Vec::new(), due, last.nominal_at, cause)
     }
 
-    /// One record for the occurrences from the oldest one to before `end`.
+    /// Builds one skip record from the oldest occurrence up to, but excluding, `end`.
     fn run(&self, end: Timestamp, reason: SkipReason) -> Option<SkipRecord> {
         run(self.compiled, self.oldest.nominal_at, end, reason)
     }
@@ -198,7 +199,7 @@ impl Span<'_> {
             let planned = *planned;
             (planned.nominal_at, Step::Create { planned, cause })
         }));
-        // A stable sort: a record that begins where an occurrence is stays before it.
+        // The sort is stable, so a skip record stays before a run with the same time.
         steps.sort_by_key(|(at, _)| *at);
         Decision {
             steps: steps.into_iter().map(|(_, step)| step).collect(),

@@ -1,4 +1,4 @@
-//! Misfire, pause, edit and resume by table; and a property over random rules and gaps.
+//! Tests how the planner handles misfires, pauses, edits and resumes, with examples and a property test.
 
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A schedule created at `born`, planned as an action would.
+    /// Creates a schedule at `born`, planned as the API would plan it.
     fn new(rule: RuleSpec, born: Timestamp) -> Self {
         let compiled = compile(&rule);
         let spec = spec(rule);
@@ -79,7 +79,7 @@ impl Bench {
         plan_fire(&self.schedule, &self.status, &self.compiled, now, false)
     }
 
-    /// Steps in short: `+minute` creates, `reason from..to xcount` skips.
+    /// Summarises the steps due at `now`: `+time cause` for a run, `-from..to xcount reason` for a skip.
     fn shown(&self, now: Timestamp) -> Vec<String> {
         self.fire(now)
             .map_or_else(Vec::new, |fire| show(&fire.steps))
@@ -209,7 +209,8 @@ fn skip_runs_the_occurrences_within_the_threshold_although_older_ones_were_misse
     );
 }
 
-/// More than one decision creates, and together they are the newest so many, in order, at the rate; then the grid goes on.
+/// Several decisions together create the newest `catch_up_max` runs, in order and at the catch-up rate. Normal firing
+/// then continues.
 #[test]
 fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
     for (missed, cap) in [(250, 100), (90, 100), (3_000, 1_000)] {
@@ -255,7 +256,7 @@ fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
 
 #[test]
 fn misfire_is_judged_on_the_oldest_undecided_occurrence() {
-    // The newest one is in time, the oldest is not: the policy takes both.
+    // The newest occurrence is on time but the oldest is late, so the policy applies to both.
     let bench = Bench::new(cron("* * * * *"), at("2026-05-01T08:00:30Z"));
     assert_eq!(
         bench.shown(at("2026-05-01T08:02:01Z")),
@@ -330,7 +331,7 @@ fn several_wall_times_lost_by_one_change_are_named_by_the_first_and_the_last() {
     );
 }
 
-/// What is joined to keep the number of records bounded still says what it stands for.
+/// A merged skip record still has the right first and last time, count and `at_least` flag.
 #[test]
 fn records_that_are_joined_keep_their_ends_and_their_bounds() {
     let mut rule = cron("30 2 * * *");
@@ -354,7 +355,7 @@ fn records_that_are_joined_keep_their_ends_and_their_bounds() {
     let fire = bench.fire(at("2029-01-01T09:00:01Z")).expect("it is due");
     let calendar: Vec<_> = show(&fire.steps);
     let last = calendar.iter().rfind(|s| s.contains("calendar"));
-    // A thousand dates are looked at; there are more.
+    // Only 1,000 dates are examined, so the count is marked as incomplete.
     let last = last.expect("one");
     assert!(
         last.contains(&format!(" x{}+ calendar", 1_000 - RECORDS_MAX + 1)),
@@ -368,7 +369,7 @@ fn a_one_time_instant_in_the_past_runs_once_and_is_not_late() {
     let now = at("2026-06-01T00:00:00Z");
     let bench = Bench::new(rule.clone(), now).misfire(Misfire::Skip, None);
     assert_eq!(bench.shown(now), ["+05-01T09:00 due"]);
-    // The same definition put again after it ran: it is decided.
+    // Writing the same definition again after the run must not plan a second run.
     let mut ran = bench.status.clone();
     ran.cursor = at("2026-05-01T09:00:00Z");
     ran.next = None;
@@ -400,7 +401,7 @@ fn an_edit_keeps_an_occurrence_whose_jittered_due_time_lies_ahead() {
             skipped: Vec::new(),
         };
         assert_eq!(remains(&bench.status, &bench.compiled, now), wanted);
-        // The new rule begins at once all the same, and makes nothing for times before it.
+        // The new rule still starts immediately, and creates no runs for earlier times.
         let plan = plan_put(Some(&bench.status), &bench.schedule.spec, &daily, now);
         assert_eq!(plan.cursor, now);
         assert_eq!(
@@ -433,7 +434,7 @@ fn an_edit_records_what_the_former_rule_leaves_undone() {
         shown(&bench),
         [excluded, "-05-03T12:00..05-03T12:00 x1 paused"]
     );
-    // So a resume that catches up knows only the rule that holds since the edit.
+    // So a later resume catches up only occurrences of the new rule.
     let plan = plan_put(
         Some(&bench.status),
         &bench.schedule.spec,
@@ -518,7 +519,7 @@ fn a_resume_catches_up_only_what_is_asked_for() {
 }
 
 proptest! {
-    /// Walks a schedule through random looks at the clock: each nominal time is decided once, in order, none is lost.
+    /// Fires a schedule at random times, and checks that each scheduled time is handled exactly once and in order.
     #[test]
     fn every_nominal_time_is_decided_exactly_once(
         every in 1_u64..600,

@@ -1,20 +1,20 @@
-//! The times of day that a recurrence with a period shorter than a day lets through.
+//! Filters the times of day for hourly, minutely and secondly recurrences.
 //!
-//! Callers: `parse` makes it, `Rrule` steps through it. Invariant: all hours that are let through are alike, so `BYSETPOS` is
-//! applied once, when the rule is compiled.
+//! Invariant: all matching hours have the same minutes and seconds, so `BYSETPOS` is applied only once, when the rule
+//! is compiled.
 
-/// Bits of the seconds of a minute.
+/// Bit mask of all 60 seconds of a minute.
 const SECONDS: u64 = (1 << 60) - 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Clock {
     hours: u64,
-    /// Bits of the seconds, for each minute of an hour.
+    /// A bit set of the matching seconds, for each minute of an hour.
     seconds: Vec<u64>,
 }
 
 impl Clock {
-    /// Each argument has a bit for each value that is let through.
+    /// Creates a filter from bit sets of the matching hours, minutes and seconds.
     pub(super) fn new(hours: u64, minutes: u64, seconds: u64) -> Self {
         let of_minute = |minute: u32| {
             if minutes >> minute & 1 == 1 {
@@ -29,7 +29,8 @@ impl Clock {
         }
     }
 
-    /// Of each period of `unit` seconds, keeps the times at the sorted `positions`: 1 is the first, -1 the last.
+    /// Applies `BYSETPOS`: in each period of `unit` seconds, keeps only the times at the sorted `positions` (1 is the
+    /// first, -1 the last).
     pub(super) fn choose(&mut self, unit: i64, positions: &[i64]) {
         let times: Vec<i64> = (0..3_600)
             .filter(|time| self.seconds_at(*time) >> (time % 60) & 1 == 1)
@@ -56,11 +57,11 @@ impl Clock {
         self.seconds.get(minute_of(time)).copied().unwrap_or(0)
     }
 
-    /// The first time of day of the `length` seconds from `from`, which lie in one hour.
+    /// The first matching time of day in the `length` seconds starting at `from`. The range must lie within one hour.
     pub(super) fn next(&self, from: i64, length: i64) -> Option<i64> {
         let mut time = from;
         while time < from + length && self.has_hour(time / 3_600) {
-            // The mask keeps seconds from now on.
+            // Mask out the seconds before `time`.
             let seconds = self.seconds_at(time) & (u64::MAX << (time % 60));
             let found = time - time % 60 + i64::from(seconds.trailing_zeros());
             if seconds != 0 && found < from + length {
@@ -71,7 +72,7 @@ impl Clock {
         None
     }
 
-    /// The last time of day of the `length` seconds up to `last`, which lie in one hour.
+    /// The last matching time of day in the `length` seconds ending at `last`. The range must lie within one hour.
     pub(super) fn prev(&self, last: i64, length: i64) -> Option<i64> {
         let mut time = last;
         while time > last - length && self.has_hour(time / 3_600) {

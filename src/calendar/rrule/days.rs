@@ -1,7 +1,6 @@
-//! Which days of a period a recurrence lets through.
+//! Tests whether a day matches a recurrence's day-level parts, such as `BYMONTH` and `BYDAY`.
 //!
-//! Purpose: every `BY…` part about days as one question about a day. Callers: the parent module.
-//! Invariant: parts that are not given let every day through; those that are given must all agree.
+//! Invariant: a day must match every part that is given, and an absent part matches every day.
 
 use crate::civil::weekday;
 use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month};
@@ -9,29 +8,29 @@ use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month}
 /// A weekday with an optional position: `FR`, `2FR`, `-1FR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ByDay {
-    /// 0 is every one; 1 the first, -1 the last.
+    /// Which of these weekdays in the month or year matches: 1 is the first, -1 the last, and 0 all.
     pub(crate) nth: i64,
     /// 0 = Sunday.
     pub(crate) weekday: u8,
 }
 
-/// Where the position of a weekday is counted.
+/// Whether a numbered weekday, such as `2FR`, is counted within the month or the year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Month,
     Year,
 }
 
-/// The parts of a rule about days. The lists are sorted. Empty lists restrict nothing.
+/// The day-level `BY…` parts of a recurrence. The lists are sorted, and an empty list matches every day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DayFilter {
-    /// 1 to 12.
+    /// `BYMONTH`: 1 to 12.
     pub(crate) months: Vec<i64>,
-    /// 1 to 31, or from -1 for the last.
+    /// `BYMONTHDAY`: 1 to 31; negative values count from the end.
     pub(crate) month_days: Vec<i64>,
-    /// 1 to 366, or from -1 for the last.
+    /// `BYYEARDAY`: 1 to 366; negative values count from the end.
     pub(crate) year_days: Vec<i64>,
-    /// ISO weeks 1 to 53, or from -1 for the last.
+    /// `BYWEEKNO`: ISO weeks 1 to 53; negative values count from the end.
     pub(crate) weeks: Vec<i64>,
     pub(crate) weekdays: Vec<ByDay>,
     pub(crate) scope: Scope,
@@ -40,7 +39,7 @@ pub(crate) struct DayFilter {
 }
 
 impl DayFilter {
-    /// Whether a day is let through.
+    /// Whether `day` matches all parts.
     pub(crate) fn has(&self, day: i64) -> bool {
         let (year, month, dom) = civil_from_days(day);
         let from_either_end = |list: &[i64], position: i64, length: i64| {

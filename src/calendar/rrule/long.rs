@@ -1,6 +1,6 @@
-//! Recurrences whose period is a day or longer.
+//! Searches recurrences whose period is a day or longer.
 //!
-//! The labels of a period are never listed, because a year can have 31 million. They are numbered and found by arithmetic.
+//! A period's times are never listed, because a year can have 31 million. They are indexed and found by arithmetic.
 
 use super::{END_DAY, Freq, Rrule, successors};
 use crate::civil::DAY;
@@ -35,7 +35,7 @@ impl Times {
         len(&self.hours) * len(&self.minutes) * len(&self.seconds)
     }
 
-    /// The time of day with this number, in seconds.
+    /// The time of day at `index`, in seconds.
     fn get(&self, index: i64) -> Option<i64> {
         let (minutes, seconds) = (len(&self.minutes), len(&self.seconds));
         let hour = item(&self.hours, index.div_euclid(minutes * seconds))?;
@@ -54,7 +54,8 @@ impl Times {
     }
 }
 
-/// The labels of one period: some days, each with the same times, or those that `BYSETPOS` chooses of them.
+/// The local times in one period of a recurrence: each matching day with the same times of day, optionally filtered by
+/// `BYSETPOS`.
 struct Period<'a> {
     days: Vec<i64>,
     times: &'a Times,
@@ -71,14 +72,14 @@ impl Period<'_> {
         Some(day * DAY + self.times.get(index % self.times.len())?)
     }
 
-    /// How many labels lie before `label`, chosen or not.
+    /// The number of the period's times before the local time `label`, ignoring `BYSETPOS`.
     fn before(&self, label: i64) -> i64 {
         let (days, has_day) = rank(&self.days, label.div_euclid(DAY));
         let in_day = has_day.then(|| self.times.before(label.rem_euclid(DAY)));
         days * self.times.len() + in_day.unwrap_or(0)
     }
 
-    /// The first position that is at least `least`, moved by `offset` places.
+    /// The `BYSETPOS` entry that is `offset` places after the first entry of at least `least`.
     fn position(&self, least: i64, offset: i64) -> Option<i64> {
         item(self.positions, rank(self.positions, least).0 + offset)
     }
@@ -94,7 +95,7 @@ impl Period<'_> {
         self.get(both.into_iter().flatten().min()?)
     }
 
-    /// The last chosen label at or before `from`.
+    /// The last local time at or before `from` that `BYSETPOS` selects.
     fn prev_chosen(&self, from: i64) -> Option<i64> {
         let (end, total) = (self.before(from + 1), self.len());
         let from_start = self.position(end + 1, -1).filter(|p| *p > 0);
@@ -126,7 +127,7 @@ impl Rrule {
 
     pub(super) fn prev_long(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let today = from.div_euclid(DAY);
-        // A period beyond the horizon has no labels.
+        // Periods after the last supported year are left out.
         let mut periods = (0..=self.period_of(today))
             .rev()
             .filter_map(|k| self.period(k));
@@ -151,7 +152,7 @@ impl Rrule {
         })
     }
 
-    /// The label with this number, counted from 1. Each period is expanded once.
+    /// The local time of occurrence number `count`, counted from 1. Each period is expanded once.
     pub(super) fn nth_long(&self, mut count: usize) -> Option<i64> {
         for (low, high) in (0..).map_while(|k| self.period(k)) {
             let period = self.labels_of(low, high);
@@ -165,8 +166,7 @@ impl Rrule {
         None
     }
 
-    /// Position of the period that a day is in, or of the one before the day where periods leave
-    /// gaps.
+    /// The index of the period that contains `day`, or of the preceding period if `INTERVAL` skips that day.
     fn period_of(&self, day: i64) -> i64 {
         let origin = self.start.div_euclid(DAY);
         let units = match self.freq {
@@ -180,7 +180,7 @@ impl Rrule {
         units.div_euclid(self.interval)
     }
 
-    /// Days `low..high` of the k-th period; `None` beyond the horizon.
+    /// The days `low..high` of the k-th period; `None` after the last supported year.
     fn period(&self, k: i64) -> Option<(i64, i64)> {
         let origin = self.start.div_euclid(DAY);
         let step = k.checked_mul(self.interval)?;

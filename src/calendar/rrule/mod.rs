@@ -1,13 +1,14 @@
-//! RFC 5545 recurrence rules as sets of wall-clock labels.
+//! Finds the local times that an RFC 5545 recurrence matches, including `RDATE` and `EXDATE`. `clock_changes` then
+//! applies the time zone as the RFC requires: a skipped local time uses the offset before the gap, and a repeated one
+//! means its first occurrence.
 //!
-//! Purpose: `next` and `prev` over the labels that an `RRULE` names, with `RDATE` and `EXDATE`. The
-//! zone is the business of `fires`: a removed local time is read with the offset before the gap, a
-//! repeated one is the first pass, as the RFC says.
-//! Callers: `compiled` through `label_set`. Reading order: `parse` (text), `days` (which days of a
-//! period), `clock` and `short` (periods shorter than a day), `long` (a day or longer).
-//! Invariants: labels lie between DTSTART and 2199; `COUNT` is turned into a last label when the
-//! rule is compiled, so that every question starts near its answer; every call is bounded by the
-//! days of the horizon.
+//! Reading order: `parse`, `day_filter`, then `time_filter` and `short_periods` (shorter than a day), then
+//! `long_periods`.
+//!
+//! Invariants:
+//! 1. Local times lie between DTSTART and 2199.
+//! 2. `COUNT` is converted to an end time when the rule is compiled, so a query never has to count from the start.
+//! 3. The cost of a query is limited by the number of days in the supported years.
 
 mod clock;
 pub(crate) mod days;
@@ -23,12 +24,12 @@ use long::Times;
 use punctual_base::time::date::days_from_civil;
 use punctual_base::width;
 
-/// `COUNT` at most: it is walked once.
+/// Maximum value of `COUNT`, which is limited because compilation visits that many occurrences.
 pub(crate) const COUNT_MAX: u64 = 10_000;
-/// Day count after the last one of the horizon.
+/// The exclusive end of the supported dates, in days since 1970.
 const END_DAY: i64 = END_LABEL / DAY;
 
-/// How often, from the longest period to the shortest.
+/// The `FREQ` of a recurrence, ordered from the longest period to the shortest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Freq {
     Yearly,
@@ -41,7 +42,7 @@ pub(crate) enum Freq {
 }
 
 impl Freq {
-    /// Seconds of a period that is shorter than a day.
+    /// The period's length in seconds, for frequencies shorter than a day.
     const fn unit(self) -> i64 {
         match self {
             Self::Hourly => 3_600,
@@ -55,31 +56,31 @@ impl Freq {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rrule {
     pub(crate) freq: Freq,
-    /// At least 1.
+    /// `INTERVAL`, which is at least 1.
     pub(crate) interval: i64,
-    /// Label of DTSTART.
+    /// Local time of DTSTART.
     pub(crate) start: i64,
-    /// Last label, inclusive.
+    /// The latest allowed local time (inclusive), from `UNTIL` or `COUNT`.
     pub(crate) last: i64,
     pub(crate) days: DayFilter,
-    /// Times of day of a day or longer period.
+    /// The matching times of day, used if the period is a day or longer.
     times: Times,
-    /// Times of day of a shorter period.
+    /// The matching times of day, used if the period is shorter than a day.
     clock: Clock,
-    /// `BYSETPOS`, sorted. For a period shorter than a day, `clock` has chosen already.
+    /// `BYSETPOS`, sorted. For a period shorter than a day, it is already applied in `clock`.
     pub(crate) positions: Vec<i64>,
-    /// Labels of `RDATE`, sorted.
+    /// Local times of `RDATE`, sorted.
     pub(crate) extra: Vec<i64>,
-    /// Labels of `EXDATE`, sorted.
+    /// Local times of `EXDATE`, sorted.
     pub(crate) removed: Vec<i64>,
     /// Days of `EXDATE` values that have no time, sorted.
     pub(crate) removed_days: Vec<i64>,
-    /// The rule as understood, for description.
+    /// The rule's text in upper case, for descriptions.
     pub(crate) text: String,
 }
 
 impl Rrule {
-    /// The first label at or after `from` whose day is not excluded.
+    /// The first matching local time at or after `from` whose day is not excluded.
     pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let ruled = successors(self.next_ruled(from.max(self.start), excluded), |label| {
             let last = self
@@ -96,7 +97,7 @@ impl Rrule {
         firsts.into_iter().flatten().min()
     }
 
-    /// The last label at or before `from` whose day is not excluded.
+    /// The last matching local time at or before `from` whose day is not excluded.
     pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let ruled = successors(self.prev_ruled(from.min(self.last), excluded), |label| {
             let first = self.removed_day(label).map_or(label, |day| day * DAY);
@@ -108,7 +109,7 @@ impl Rrule {
             .max(self.first_kept(extra, excluded))
     }
 
-    /// The day of a label, if `EXDATE` removes all of it. A search passes such a day in one step.
+    /// The day of a local time, if `EXDATE` removes that whole day. Searches skip such a day in one step.
     fn removed_day(&self, label: i64) -> Option<i64> {
         let day = label.div_euclid(DAY);
         self.removed_days.binary_search(&day).is_ok().then_some(day)
@@ -126,7 +127,7 @@ impl Rrule {
         })
     }
 
-    /// Turns `COUNT` into a last label.
+    /// Converts `COUNT` into the local time of the last occurrence.
     pub(crate) fn stop_after(&mut self, count: u64) {
         let count = width::to_usize(count);
         let last = match self.freq > Freq::Daily {
@@ -164,7 +165,7 @@ impl Rrule {
     }
 }
 
-/// Like [`std::iter::successors`], but it computes an item only when that is asked for: one step may search for years.
+/// Like [`std::iter::successors`], but does not compute an item ahead, because one step may search through many years.
 fn successors(first: Option<i64>, step: impl Fn(i64) -> Option<i64>) -> impl Iterator<Item = i64> {
     let (mut last, mut is_first) = (first, true);
     std::iter::from_fn(move || {
@@ -175,5 +176,5 @@ fn successors(first: Option<i64>, step: impl Fn(i64) -> Option<i64>) -> impl Ite
     })
 }
 
-/// The first label that a recurrence may start at.
+/// The earliest local time at which a recurrence may start.
 pub(crate) const FIRST_START: i64 = days_from_civil(FIRST_YEAR as i64, 1, 1) * DAY;

@@ -1,7 +1,7 @@
-//! From RFC 5545 text to [`Rrule`].
+//! Parses RFC 5545 text into an [`Rrule`].
 //!
-//! Invariants: total and linear in the text, which is bounded; what the RFC forbids is refused,
-//! naming the part.
+//! Invariants: parsing never panics, and is linear in the text's length, which is limited. Anything that the RFC
+//! forbids is rejected with an error that names the part.
 
 mod parts;
 
@@ -17,24 +17,24 @@ use crate::zone_data::ZoneData;
 use punctual_base::limits;
 use punctual_base::time::date::{CivilDate, days_from_civil};
 
-/// Where errors point.
+/// The JSON pointer used in recurrence errors.
 pub(crate) const POINTER: &str = "/rrule";
-/// Dates of one list at most.
+/// Maximum number of dates in `RDATE` or `EXDATE`.
 const DATES_MAX: usize = 1_000;
 
-/// A recurrence and the zone that it is read in.
+/// A parsed recurrence and its time zone.
 pub(crate) struct Parsed {
     pub(crate) rule: Rrule,
     pub(crate) zone: Option<Arc<Zone>>,
 }
 
-/// What the rule gives besides its text.
+/// The inputs that parsing a recurrence needs besides its text.
 #[derive(Clone, Copy)]
 pub(crate) struct Given<'a> {
     pub(crate) zones: &'a ZoneData,
     /// The zone of `time_zone`.
     pub(crate) zone: Option<&'a Arc<Zone>>,
-    /// `start_at` in seconds, which stands in for DTSTART.
+    /// `start_at` in seconds, which is used if there is no DTSTART.
     pub(crate) start: Option<i64>,
 }
 
@@ -45,16 +45,16 @@ struct Line<'t> {
     value: &'t str,
 }
 
-/// A date and time of a property. `utc` says that it ended in Z.
+/// An iCalendar date or date-time value. `utc` is set if it ended in `Z`.
 #[derive(Clone, Copy)]
 struct Stamp {
     label: i64,
     utc: bool,
-    /// It has no time; `label` is its midnight.
+    /// Whether the value is only a date, in which case `label` is its midnight.
     is_date: bool,
 }
 
-/// Reads the text.
+/// Parses a recurrence's `DTSTART`, `RRULE`, `RDATE` and `EXDATE` lines.
 pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
     let max = limits::RRULE_BYTES.longest();
     if text.len() > max {
@@ -95,7 +95,7 @@ pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
     Ok(Parsed { rule, zone })
 }
 
-/// A line that begins with a blank continues the one before it.
+/// Joins folded lines: a line that begins with a space or tab continues the previous one.
 fn unfold(text: &str) -> String {
     text.replace("\r\n", "\n")
         .replace("\n ", "")
@@ -122,7 +122,7 @@ pub fn stored_rrule(text: &str) -> String {
 }
 
 fn line(text: &str) -> Result<Line<'_>, RuleError> {
-    // The bare value of a rule is accepted as the rule.
+    // Accept `FREQ=…` without the `RRULE:` prefix.
     if text
         .get(..5)
         .is_some_and(|t| t.eq_ignore_ascii_case("FREQ="))
@@ -159,7 +159,7 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
     }
 }
 
-/// The one zone of all lines and of `time_zone`.
+/// The recurrence's time zone. All `TZID` parameters and `time_zone` must agree.
 fn zone_of(lines: &[Line<'_>], given: Given<'_>) -> Result<Option<Arc<Zone>>, RuleError> {
     let mut zone = given.zone.cloned();
     for name in lines.iter().filter_map(|l| l.zone) {
@@ -210,7 +210,7 @@ fn dates(
     Ok(out)
 }
 
-/// `20260131T090000`, with Z for UTC, or `20260131` for midnight.
+/// Parses `20260131T090000`, with an optional `Z` for UTC, or the date `20260131`.
 fn stamp(text: &str) -> Result<Stamp, RuleError> {
     let bad = || {
         let shown: String = text
@@ -255,7 +255,8 @@ fn stamp(text: &str) -> Result<Stamp, RuleError> {
 }
 
 impl Rrule {
-    /// Refuses a short step that never meets its own clock limits, before anything walks it.
+    /// Rejects a sub-daily rule whose `INTERVAL` never lands on a matching time of day. This avoids a long, futile
+    /// search.
     pub(crate) fn check_reachable(&self) -> Result<(), RuleError> {
         if self.freq <= Freq::Daily {
             return Ok(());

@@ -1,7 +1,7 @@
-//! Recurrences whose period is shorter than a day. Step `n` is the period that starts at second `n * unit`.
+//! Searches recurrences whose period is shorter than a day. Step `n` is the period that starts at second `n * unit`.
 //!
-//! The labels of a day depend only on the time of its first step. Searches remember that, so a rule that rarely matches costs
-//! one visit per day and one per step of a day, and not their product.
+//! A day's matching times depend only on the time of its first step. Searches cache results by that time, so the cost
+//! of a rarely matching rule is the number of days plus the steps per day, not their product.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::{END_DAY, Rrule, successors};
 use crate::civil::DAY;
 use crate::days::{Exclusions, NONE};
 
-/// With fewer steps a day, walking them is faster than remembering the result.
+/// With this many steps per day or fewer, visiting them is faster than caching the result.
 const FEW_STEPS: i64 = 8;
 
 impl Rrule {
@@ -29,7 +29,8 @@ impl Rrule {
         origin + (label.div_euclid(unit) - origin).div_euclid(self.interval) * self.interval
     }
 
-    /// What days with the same labels have in common, if it is worth remembering. `label` is in the first or last step.
+    /// The cache key shared by days with the same matching times; `None` if caching is not worthwhile. `label` is in
+    /// the day's first or last step.
     fn phase(&self, label: i64) -> Option<i64> {
         (self.interval * self.freq.unit() * FEW_STEPS < DAY).then_some(label.rem_euclid(DAY))
     }
@@ -60,7 +61,7 @@ impl Rrule {
         }
     }
 
-    /// The first label of `day` at or after `from`.
+    /// The first matching local time on `day` at or after `from`.
     fn next_on(&self, day: i64, from: i64) -> Option<i64> {
         let unit = self.freq.unit();
         let mut step = self.step_from(from);
@@ -77,7 +78,7 @@ impl Rrule {
         None
     }
 
-    /// The last label of `day` at or before `from`.
+    /// The last matching local time on `day` at or before `from`.
     fn prev_on(&self, day: i64, from: i64) -> Option<i64> {
         let unit = self.freq.unit();
         let mut step = self.step_upto(from);
@@ -94,7 +95,7 @@ impl Rrule {
         None
     }
 
-    /// Where to start on each day from `from` on.
+    /// The local time at which to start searching on each matching day, from `from` onwards.
     fn days_from(&self, from: i64, excluded: &Exclusions) -> impl Iterator<Item = i64> {
         successors(self.start_from(from, excluded), move |from| {
             self.start_from((from.div_euclid(DAY) + 1) * DAY, excluded)
@@ -129,7 +130,7 @@ impl Rrule {
         })
     }
 
-    /// The label with this number, counted from 1.
+    /// The local time of occurrence number `count`, counted from 1.
     pub(super) fn nth_short(&self, mut count: usize) -> Option<i64> {
         let mut counts = BTreeMap::new();
         for from in self.days_from(self.start, &NONE) {

@@ -1,11 +1,12 @@
-//! Runs every case of `tests/fixtures/calendar`.
+//! Runs every test case in `tests/fixtures/calendar`.
 //!
-//! A case is one rule, one question and the answer. Fields: `rule` in the notation `as`; `zone`,
-//! `days`, `anchor`, `until`, `exclude` as in a schedule; `fires` are the first `take` times after
-//! `after`; `also` are other right answers; `error` says that the rule must be refused (`syntax`),
-//! has no occurrence (`never`) or is no time (`not-a-time`); `or_error` that refusing is as good;
-//! `alt` holds the answers under other clock-change policies; `property` says in words what the
-//! test of that case checks.
+//! A case has one rule and its expected result, in these fields:
+//! - `rule` is written in the notation `as`. `zone`, `days`, `anchor`, `until` and `exclude` are as in a schedule.
+//! - `fires` lists the first `take` times after `after`, and `also` lists other acceptable results.
+//! - `error` says that the rule must be rejected as invalid (`syntax`), as never firing (`never`) or as not describing
+//!   a time (`not-a-time`). With `or_error`, a rejection is acceptable too.
+//! - `alt` has the results under other clock change policies.
+//! - `property` describes what the test checks, instead of exact times.
 
 use std::collections::BTreeMap;
 
@@ -44,11 +45,11 @@ struct Case {
     _note: Option<String>,
 }
 
-/// What became of a case.
+/// The result of running one test case.
 #[derive(Debug, PartialEq)]
 enum Verdict {
     Passed,
-    /// Refused as a notation of the list in `foreign`, where an answer was expected.
+    /// The case expects times, but the rule was rejected as an unsupported notation.
     Unsupported,
     Failed(String),
 }
@@ -147,7 +148,7 @@ fn compare(case: &Case, rule: &Compiled) -> Verdict {
     ))
 }
 
-/// The one case that says what must hold instead of when: `H(0-29)/10`.
+/// Checks `H(0-29)/10`, the only case that states a property instead of exact times.
 fn spread_over_half_an_hour(rule: &Compiled, property: &str) -> Verdict {
     assert!(
         property.starts_with("three per hour, ten minutes apart"),
@@ -186,7 +187,7 @@ fn every_case_has_the_expected_answer() {
         failed.len(),
         failed.join("\n")
     );
-    // Of the notations that are refused: four of systemd and one random range.
+    // The unsupported cases are four systemd expressions and one random range.
     assert_eq!(
         unsupported,
         BTreeMap::from([("oncalendar", 4), ("unix", 1)])

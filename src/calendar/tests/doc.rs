@@ -83,7 +83,7 @@ fn refusals_carry_the_code_of_the_page() {
     for row in table(&["expression", "code"]) {
         let spec = RuleSpec::new(When::Cron(row[0].clone()));
         let errors = compile(&spec).expect_err(&row[0]);
-        // The page has the names that the API answers with.
+        // The documentation uses the API's error codes.
         let code = errors[0].code.replace("rule_unsupported", "not_supported");
         assert_eq!(code, row[1], "{}", row[0]);
     }

@@ -1,4 +1,4 @@
-//! Recurrences are searched by arithmetic. These tests compare the search with a plain list of all times.
+//! Compares the arithmetic search of recurrences with a brute-force list of all their times.
 
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -23,7 +23,7 @@ fn instant(seconds: i64) -> Timestamp {
     Timestamp::from_millis(seconds * 1_000)
 }
 
-/// Every time of the first days, period by period.
+/// Lists all occurrences in the first `DAYS` days by brute force.
 fn expanded(
     start: i64,
     (unit, interval): (i64, i64),

@@ -1,4 +1,4 @@
-//! Tests of the calendar as a whole. Those of a single module stand beside it.
+//! Tests the calendar crate as a whole. Unit tests are next to their modules.
 
 mod cases;
 mod doc;
@@ -14,7 +14,7 @@ use super::{CODES, Compiled, RuleError, Warning, ZoneData};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::Timestamp;
 
-/// Identity of every schedule here.
+/// The schedule identity used in these tests.
 const WHO: &str = "default/daily";
 
 fn at(text: &str) -> Timestamp {
@@ -35,7 +35,7 @@ fn compiled(text: &str, zone: &str) -> Compiled {
     compile(&cron(text, zone)).unwrap()
 }
 
-/// What warns of a rule at the beginning of 2026.
+/// A rule's warnings as of the start of 2026.
 fn warnings(rule: &Compiled) -> Vec<Warning> {
     rule.warnings_from(at("2026-01-01T00:00:00Z"))
 }

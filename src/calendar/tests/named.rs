@@ -1,4 +1,4 @@
-//! Named calendars, and rolling.
+//! Tests named calendars, and moving occurrences off excluded dates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
-//! What holds for every rule, zone and instant, against independent references.
+//! Checks random rules, time zones and instants against independent references.
 //!
-//! The references share no code with the calendar: rules are generated as plain sets and matched by
-//! looking into them, offsets come straight from the TZif reader, and two other cron libraries
-//! answer where they are right.
+//! The references share no code with this crate. Rules are generated and matched as plain sets, offsets come directly
+//! from the TZif reader, and two other cron libraries serve as oracles where they are known to be correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 use punctual_base::time::Millis;
 
-/// A field as text, and the set it stands for.
+/// A generated cron field: its text and the values that it matches.
 #[derive(Clone, Debug)]
 struct Set {
     text: String,
@@ -158,15 +157,14 @@ fn reader(name: &str) -> jiff::tz::TimeZone {
 fn with_policy(rule: &Rule, zone: &str, gap: DstGap, overlap: DstOverlap) -> Option<Compiled> {
     let mut spec = cron(&rule.text(), zone);
     (spec.dst_gap, spec.dst_overlap) = (gap, overlap);
-    // A rule that never fires is refused; it has nothing to compare.
+    // A rule that never fires is rejected, so there is nothing to compare.
     compile(&spec).ok()
 }
 
 const GAPS: [DstGap; 3] = [DstGap::RunAfter, DstGap::Shift, DstGap::Skip];
 const OVERLAPS: [DstOverlap; 3] = [DstOverlap::First, DstOverlap::Second, DstOverlap::Both];
 
-/// Walks every minute of 36 hours around a clock change and says when a rule fires, from the
-/// definition.
+/// Computes a rule's occurrences by brute force, checking every minute of the 36 hours around a clock change.
 fn walk(rule: &Rule, name: &str, change: i64, gap: DstGap, overlap: DstOverlap) -> Vec<i64> {
     let tz = reader(name);
     let (from, to) = (change - 18 * 3_600, change + 18 * 3_600);
@@ -210,7 +208,7 @@ fn walk(rule: &Rule, name: &str, change: i64, gap: DstGap, overlap: DstOverlap) 
             }
         }
     }
-    // The edges of the walk may have halves of labels; only the middle is certain.
+    // Near the edges, only one pass of a repeated time may have been seen, so keep only the middle.
     let sure = change - 12 * 3_600..change + 12 * 3_600;
     fires.into_iter().filter(|t| sure.contains(t)).collect()
 }
@@ -296,16 +294,16 @@ proptest! {
         after in 0i64..4_000_000_000,
     ) {
         let mut spec = cron(&rule.text(), "UTC");
-        // That library wants both day fields to match.
+        // The `cron` crate requires both day fields to match.
         spec.day_match = Some(DayMatch::And);
         let weekdays: Vec<&str> = rule.weekday.values.iter()
             .map(|d| ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"][*d as usize]).collect();
         let text = format!("0 {} {} {} {} {}", rule.minute.text, rule.hour.text,
             rule.day.text, rule.month.text, weekdays.join(","));
-        // It refuses some steps that are as long as their field.
+        // The `cron` crate rejects some steps that are as long as their field.
         let Ok(other) = text.parse::<cron::Schedule>() else { return Ok(()); };
         let after_there = chrono::Utc.timestamp_opt(after, 0).unwrap();
-        // It knows no years from 2101 on.
+        // The `cron` crate supports no years after 2100.
         let end = 4_133_980_800;
         let theirs: Vec<i64> =
             other.after(&after_there).map(|t| t.timestamp()).take(5).take_while(|t| *t < end).collect();
@@ -329,15 +327,15 @@ proptest! {
             ("Asia/Kolkata", chrono_tz::Asia::Kolkata),
             ("Europe/Dublin", chrono_tz::Europe::Dublin),
         ][..]),
-        // 2010 to 2024, where its older zone data is still right.
+        // 2010 to 2024, for which the older zone data of `chrono-tz` is still correct.
         after in 1_262_304_000i64..1_704_067_200,
     ) {
-        // It combines day fields with a step in another way; with one of them free there is no
-        // question.
+        // The other library combines stepped day fields differently, so leave one of them unrestricted.
         if !rule.day.is_star() || rule.day.text != "*" {
             rule.weekday = Set { text: "*".into(), values: (0..=6).collect() };
         }
-        // It takes a list or range of times for an interval, which loses what a gap removes.
+        // The other library treats a list or range of times as an interval and drops times in a gap, so use a single
+        // time.
         if !rule.is_wildcard() {
             for field in [&mut rule.minute, &mut rule.hour] {
                 field.values = field.values.iter().copied().take(1).collect();
@@ -430,8 +428,7 @@ fn every_clock_change_of_every_zone_moves_on() {
 
 #[test]
 fn no_zone_has_clock_changes_so_close_that_their_labels_mix() {
-    // `fires` would still be total, but the documentation could not say in one sentence what
-    // happens.
+    // The search would still work with such a zone, but its behaviour would be hard to document.
     for zone in distinct_zones() {
         for span in zone.spans() {
             let lost = span.first_label() - span.seen_until;
@@ -442,8 +439,7 @@ fn no_zone_has_clock_changes_so_close_that_their_labels_mix() {
 
 #[test]
 fn offsets_agree_with_another_build_of_the_database() {
-    // The other library is older: compare the past of zones whose history later releases left
-    // alone.
+    // `chrono-tz` has older data, so compare only past times in zones whose history has not been revised since.
     for (name, tz) in [
         ("Europe/Berlin", chrono_tz::Europe::Berlin),
         ("America/New_York", chrono_tz::America::New_York),

@@ -1,4 +1,4 @@
-//! RFC 5545 recurrences beyond the cases of `tests/fixtures/calendar/recurrences.jsonl`.
+//! Tests RFC 5545 recurrences beyond the cases in `tests/fixtures/calendar/recurrences.jsonl`.
 
 use proptest::prelude::*;
 
@@ -124,7 +124,7 @@ fn a_removed_local_time_moves_on_and_a_repeated_one_is_the_first() {
     );
     let text = "DTSTART;TZID=America/New_York:20261101T013000\nRRULE:FREQ=DAILY;COUNT=2";
     assert_eq!(all(text), ["2026-11-01T05:30:00Z", "2026-11-02T06:30:00Z"]);
-    // An hour that is read twice is one occurrence.
+    // Two local times that resolve to the same instant are one occurrence.
     let text = "DTSTART;TZID=America/New_York:20260308T010000\nRRULE:FREQ=HOURLY;COUNT=4";
     assert_eq!(
         all(text),

@@ -1,10 +1,10 @@
-//! Refusals: what they say, and that nothing wrong goes unsaid.
+//! Tests the error messages for invalid rules, and that all problems are reported.
 
 use super::rules::refusal;
 use super::*;
 use punctual_base::time::Millis;
 
-/// Expression, code, detail.
+/// Invalid expressions, each with its expected error code and message.
 const REFUSALS: [(&str, &str, &str); 15] = [
     (
         "60 * * * *",

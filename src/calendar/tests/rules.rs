@@ -1,4 +1,4 @@
-//! Warnings, bounds, jitter and previews: the answers around the times themselves.
+//! Tests rule options and output: warnings, start and end times, excluded dates, jitter and previews.
 
 use super::super::{WARNINGS, Wall, preview};
 use super::*;
@@ -126,7 +126,7 @@ fn excluded_occurrences_are_listed_by_date_and_counted() {
         .iter()
         .map(|e| format!("{} {} {} {}", e.date, e.count, short(e.from), short(e.to)))
         .collect();
-    // The first has 25 hours.
+    // The first date has 25 hours, because the clock is set back.
     assert_eq!(
         shown,
         [
@@ -136,7 +136,7 @@ fn excluded_occurrences_are_listed_by_date_and_counted() {
     );
 }
 
-/// Counting stops at a million steps and at a thousand dates; whoever reads the answer is told.
+/// Counting stops at a million steps or a thousand dates, and the result then has `at_least` set.
 #[test]
 fn a_bounded_answer_about_excluded_dates_says_that_there_is_more() {
     let (from, to) = (at("2026-01-01T00:00:00Z"), at("2031-01-01T00:00:00Z"));
@@ -181,7 +181,7 @@ fn jitter_is_stable_spread_and_ends_before_the_next_occurrence() {
         "{}",
         sum / 1_000
     );
-    // Fixed for ever: people rely on the minute their job runs at.
+    // This value must never change, because users rely on the time at which their job runs.
     spec.jitter = Millis::minutes(2);
     let rule = compile(&spec).unwrap();
     assert_eq!(rule.due_at(nominal).since(nominal), Millis(62_180));
@@ -224,20 +224,20 @@ fn lost_times_are_recorded_once_per_clock_change() {
             .collect::<Vec<_>>()
     };
     let none: Vec<String> = Vec::new();
-    // One lost time runs at the end of the gap: nothing is lost.
+    // A single skipped time gets a substitute run, so nothing is lost.
     assert_eq!(lost("30 2 * * *", DstGap::RunAfter), none);
     assert_eq!(lost("30 2 * * *", DstGap::Shift), none);
     assert_eq!(
         lost("30 2 * * *", DstGap::Skip),
         ["2026-03-08T07:00:00Z 2026-03-08T02:30:00..2026-03-08T02:30:00 1"]
     );
-    // Of several, the first runs; the others fall together with it.
+    // If several times are skipped, only the first runs and the others are lost.
     assert_eq!(
         lost("0,20,40 2 * * *", DstGap::RunAfter),
         ["2026-03-08T07:00:00Z 2026-03-08T02:20:00..2026-03-08T02:40:00 2"]
     );
     assert_eq!(lost("0,20,40 2 * * *", DstGap::Shift), none);
-    // 03:00 is an occurrence of its own, so 02:00 has none.
+    // 02:00 would move to 03:00, which is already an occurrence, so 02:00 is lost.
     assert_eq!(
         lost("0 2,3 * * *", DstGap::Shift),
         ["2026-03-08T07:00:00Z 2026-03-08T02:00:00..2026-03-08T02:00:00 1"]
@@ -246,7 +246,7 @@ fn lost_times_are_recorded_once_per_clock_change() {
         lost("0 2,3 * * *", DstGap::RunAfter),
         lost("0 2,3 * * *", DstGap::Shift)
     );
-    // A wildcard rule catches nothing up, but one for every hour keeps its rhythm.
+    // A wildcard rule catches nothing up, but loses nothing if it matches every hour.
     assert_eq!(
         lost("0 */2 * * *", DstGap::RunAfter),
         ["2026-03-08T07:00:00Z 2026-03-08T02:00:00..2026-03-08T02:00:00 1"]
@@ -381,7 +381,7 @@ fn iso_repeats_count_from_the_start() {
             "2026-03-31T09:00:00Z"
         ]
     );
-    // The offset of the start keeps the second pass of a repeated local time.
+    // The start's explicit offset selects the second occurrence of a repeated local time.
     let second = rule("R/2026-10-25T02:30:00+01:00/P1D", Some("Europe/Berlin")).unwrap();
     assert_eq!(
         times(&second, Timestamp::MIN, 2),

@@ -1,6 +1,7 @@
-//! How long things take: `scripts/bench --layers` prints it.
+//! Measures the speed of rule evaluation; `scripts/bench --layers` prints the results.
 //!
-//! One bound is always checked, generous enough for a busy machine in a debug build: nothing hangs.
+//! One test always runs and checks that nothing hangs. Its time limit is generous enough for a debug build on a busy
+//! machine.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -20,7 +21,7 @@ fn measure(n: u32, mut f: impl FnMut(u32)) -> Duration {
     start.elapsed() / n
 }
 
-/// A question late in the range of what people ask, so that nothing is cheap by accident.
+/// The `i`-th query time. The times are realistic and far from 1970, so that no search is accidentally cheap.
 fn after(i: u32) -> Timestamp {
     Timestamp::from_millis(1_790_000_000_000 + i64::from(i) * 977_777)
 }
@@ -98,7 +99,7 @@ fn nothing_hangs() {
         }
         let every = compiled("* * * * * *", "Europe/Berlin");
         let all = every.count(Timestamp::MIN, Timestamp::MAX, u64::MAX);
-        // The local day of both ends lies an hour before the UTC one.
+        // At both ends of the range, the local day starts one hour before the UTC day.
         assert_eq!((all.n, all.at_least), (84_006 * 86_400, false));
         let long = "1,".repeat(5_000);
         assert_eq!(

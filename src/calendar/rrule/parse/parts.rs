@@ -1,4 +1,4 @@
-//! The `NAME=value` parts of a rule, and the [`Rrule`] that they make with DTSTART.
+//! Parses the `NAME=value` parts of an `RRULE`, and combines them with DTSTART into an [`Rrule`].
 
 use super::{POINTER, Stamp, refuse, shown, stamp};
 use crate::civil::{DAY, END_LABEL, weekday};
@@ -84,7 +84,7 @@ impl Parts {
         Ok(())
     }
 
-    /// What the RFC forbids to combine.
+    /// Rejects combinations of parts that RFC 5545 forbids.
     fn check(&self, freq: Freq) -> Result<(), RuleError> {
         let numbered = self.weekdays.iter().any(|d| d.nth != 0);
         let wrong = if self.count.is_some() && self.until.is_some() {
@@ -120,7 +120,7 @@ impl Parts {
             && self.months.is_empty())
     }
 
-    /// The days that DTSTART gives where the rule leaves them open.
+    /// Takes the day from DTSTART if the rule specifies no days.
     fn fill_in_days(&mut self, freq: Freq, day: i64) {
         let given =
             !(self.weekdays.is_empty() && self.month_days.is_empty() && self.year_days.is_empty());
@@ -146,8 +146,8 @@ impl Parts {
         }
     }
 
-    /// The limits of the clock. A step of an hour keeps the minute of DTSTART; a shorter one runs
-    /// through all of them.
+    /// Builds the time-of-day filter. Without `BYMINUTE`, an hourly rule keeps the minute of DTSTART, while a more
+    /// frequent rule matches every minute.
     fn clock(&self, freq: Freq, minutes: &[i64], seconds: &[i64]) -> Clock {
         let limit = |free: bool, values: &[i64]| if free { u64::MAX } else { bits(values) };
         let mut clock = Clock::new(
@@ -161,7 +161,7 @@ impl Parts {
         clock
     }
 
-    /// Fills in from DTSTART what the rule leaves open.
+    /// Builds the recurrence, taking unspecified parts from DTSTART.
     pub(super) fn build(mut self, start: i64, zone: Option<&Zone>) -> Result<Rrule, RuleError> {
         let freq = self.freq.ok_or_else(|| refuse("the rule has no FREQ"))?;
         self.check(freq)?;
@@ -214,13 +214,13 @@ impl Parts {
     }
 }
 
-/// The last label that UNTIL lets through.
+/// The last local time that `UNTIL` allows.
 fn last_label(until: Stamp, zone: Option<&Zone>) -> i64 {
     let Some(zone) = zone.filter(|_| until.utc) else {
         return until.label + if until.is_date { DAY - 1 } else { 0 };
     };
     let label = zone.label_at(until.label);
-    // In the second pass of a repeated hour every label of the first pass is over.
+    // If `UNTIL` is in the second pass of a repeated hour, it includes the whole first pass.
     let seen = zone
         .spans()
         .get(zone.index_at(until.label))
@@ -259,7 +259,7 @@ fn number(name: &str, text: &str, min: i64, max: i64) -> Result<i64, RuleError> 
     }
 }
 
-/// A list of numbers; with `signed`, also counted from the end.
+/// Parses a comma-separated list of numbers. With `signed`, negative values count from the end.
 fn list(name: &str, text: &str, min: i64, max: i64, signed: bool) -> Result<Vec<i64>, RuleError> {
     let mut out = Vec::new();
     for item in text.split(',') {
@@ -274,7 +274,7 @@ fn list(name: &str, text: &str, min: i64, max: i64, signed: bool) -> Result<Vec<
     Ok(out)
 }
 
-/// `FR`, `2FR`, `-1FR`.
+/// Parses a `BYDAY` item, such as `FR`, `2FR` or `-1FR`.
 fn by_day(text: &str) -> Result<ByDay, RuleError> {
     let bad = || {
         refuse(
