@@ -1,6 +1,5 @@
-//! The words of the command line.
-//!
-//! Callers: `cli`. Each noun's verbs are defined beside their code.
+//! Defines the global options and top-level subcommands of the CLI. Each subcommand's own arguments are defined in its
+//! module.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -146,7 +145,7 @@ impl Connection {
         Ok(Some(read))
     }
 
-    /// The token of the file, else that of the environment.
+    /// Reads the token from `--token-file`, or else from `PUNCTUAL_TOKEN`.
     #[allow(
         clippy::disallowed_methods,
         reason = "clap reads the environment only for flags, and a secret must not be one: everybody on the machine sees them"
@@ -163,7 +162,8 @@ impl Connection {
         token.map(Some).map_err(Failure::usage)
     }
 
-    /// The given token, else that of `punctual login`. A JWT file takes the place of a saved sign-in.
+    /// Returns the explicitly given token, or else the one that `punctual login` saved. The saved token is ignored if a
+    /// JWT file is given.
     fn token(&self) -> Result<Option<ApiToken>, Failure> {
         match self.given_token()? {
             None if self.jwt_file.is_none() => login::saved::token(&self.server),
@@ -188,7 +188,7 @@ impl Connection {
                 }
                 Ok(())
             }
-            // The command would wait for the same servers a second time.
+            // Fail now, or the command would wait for the same unavailable servers a second time.
             Err(error @ Error::Unavailable { .. }) if needs_server => Err(error.into()),
             // The command's own request reports the problem.
             Err(_) => Ok(()),
@@ -414,7 +414,8 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
         .map_err(|e| e.to_string())
 }
 
-/// Reads a time that has passed, for clap: an instant, how long ago it was, or the last time that this machine's clock showed so.
+/// Parses a past time for clap: a timestamp, a duration before now, or the most recent occurrence of a local time of
+/// day.
 pub(super) fn past(text: &str) -> Result<Instant, String> {
     past_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
         "write how long ago (12h), a time of day (18:00), or a timestamp (2026-03-01T18:00:00Z)"
@@ -422,7 +423,7 @@ pub(super) fn past(text: &str) -> Result<Instant, String> {
     })
 }
 
-/// Reads a future time for clap: a timestamp, a duration from now, or the next time that this machine's clock shows so.
+/// Parses a future time for clap: a timestamp, a duration from now, or the next occurrence of a local time of day.
 pub(super) fn future(text: &str) -> Result<Instant, String> {
     future_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
         "write a duration (2h), a time of day (18:00) or a timestamp (2027-03-01T18:00:00Z)"
@@ -450,7 +451,7 @@ fn future_at(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<In
     }
 }
 
-/// The time of day `text` yesterday, today and tomorrow.
+/// Parses `text` as a time of day, and returns its timestamps for yesterday, today and tomorrow.
 fn around(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<Vec<Timestamp>> {
     let time = jiff::civil::Time::strptime("%H:%M", text).ok()?;
     let now = jiff::Timestamp::from_millisecond(now.millis()).ok()?;

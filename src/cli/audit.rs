@@ -1,4 +1,4 @@
-//! `punctual audit …`
+//! Implements `punctual audit`, which lists, verifies and exports the audit log.
 
 mod chain;
 

@@ -1,4 +1,4 @@
-//! `punctual backup …`
+//! Implements `punctual backup`, which creates, lists, verifies and restores backups.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ use punctual_config::{Overrides, ServeConfig};
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::renew::Held;
 
-/// Leases shown to people; JSON has all of them.
+/// Maximum number of leases in the table after a restore. JSON output lists all of them.
 const HELD_SHOWN: usize = 100;
 
 /// Verbs of `backup`.
@@ -190,7 +190,7 @@ fn show_list(found: &[Found], output: &Output) {
 
 fn verify(backup: &Path, output: &Output) -> Result<Code, Failure> {
     let report = check(backup).map_err(failed)?;
-    // A backup has no log: there is nothing to replay.
+    // A backup contains no Raft log, so there are no entries to replay.
     store::show(&report, &store::Replay::default(), output);
     Ok(match report.is_sound() {
         true => Code::Ok,
@@ -202,7 +202,7 @@ fn restored(args: &Restore, output: &Output) -> Result<Code, Failure> {
     let flags = Overrides {
         dev: args.dev,
         data_dir: args.data_dir.clone(),
-        // Nothing listens here; `serve` asks for it again.
+        // A restore opens no port, so it needs no authentication. `serve` checks this setting again.
         insecure_no_auth: true,
         peer_secrets: secrets_of_environment()?,
         environment: punctual_node::environment(),

@@ -1,4 +1,4 @@
-//! `punctual batch …`
+//! Implements `punctual batch`, which creates and manages batches of jobs.
 
 mod add;
 mod show;

@@ -1,6 +1,6 @@
-//! `punctual bench`: what a cluster that is there can do, as a client sees it.
+//! Implements `punctual bench`, which measures a running cluster's throughput and latency from the client's side.
 //!
-//! Callers: `cli::call`. Invariant: it works in a queue that it has made for itself, and takes no other work.
+//! Invariant: the benchmark creates its own queue, and claims no other jobs.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -23,9 +23,9 @@ use punctual_client::{Call, Client, Method};
 use punctual_wire::v1::{Claim, Lease};
 use punctual_wire::{ReportAction, ReportItem, ReportStatus};
 
-/// Executions in one call of the batched steps.
+/// Number of executions per request in the batched steps.
 const BATCH: u32 = 100;
-/// So long workers wait for work that does not come.
+/// How long the benchmark's workers wait without progress before they fail.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ pub(super) struct Bench {
     payload_bytes: u16,
 }
 
-/// One line of the summary.
+/// The measurements of one benchmark step.
 #[derive(Debug, Serialize)]
 struct Figures {
     step: &'static str,
@@ -51,12 +51,12 @@ struct Figures {
     call_p99_us: u128,
 }
 
-/// A step that is under way.
+/// The state of a running benchmark step.
 struct Step<'a> {
     client: &'a Client,
     queue: &'a str,
     count: u32,
-    /// Executions in one call.
+    /// Number of executions per request.
     size: u32,
     begun: Cell<u32>,
     done: Cell<u32>,
@@ -65,7 +65,7 @@ struct Step<'a> {
 }
 
 pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Result<Code, Failure> {
-    // Single submissions are measured as single requests.
+    // Turn off automatic batching, so that each single submission is measured as its own request.
     let client = &client.without_batching();
     let queue = format!("bench-{}", SystemClock.wall().millis());
     let path = format!("/v1/queues/{queue}");
@@ -173,7 +173,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// As `punctual worker` does it: each claim reports what the last one brought.
+    /// Claims and completes jobs as `punctual worker` does: each claim reports the jobs from the previous one.
     async fn work(&self, number: u32) -> Result<(), Failure> {
         let mut claim = Claim::default();
         claim.worker_id = format!("{}-{number}", self.queue);

@@ -1,7 +1,7 @@
-//! JSON bodies from files and flags.
+//! Builds JSON request bodies from a file and command-line flags. Flags override the file.
 //!
-//! Callers: verbs that write. Invariant: what a file holds is sent as it is, so that the server judges every field of it:
-//! values keep their text, and a name that is there twice stays so; flags override the file.
+//! Invariant: the file's content is sent unchanged, so that the server validates every field. Values keep their exact
+//! text, and duplicate keys are kept.
 
 use std::fmt;
 use std::io::Read;
@@ -16,24 +16,24 @@ use super::failure::Failure;
 use punctual_base::text;
 use punctual_wire::Json;
 
-/// An object under way: its members in the order of the file, then those that only flags gave.
+/// A JSON object that is being built. The file's fields come first, in their order, followed by those that flags added.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Body(Vec<(String, Member)>);
 
-/// A member of an object under way.
+/// The value of one field in a [`Body`].
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 enum Member {
-    /// The text that was given.
+    /// Raw JSON, exactly as the user wrote it.
     Given(Json),
     /// A flag's value.
     Flag(Value),
-    /// An object of which flags change members.
+    /// A nested object in which flags have changed fields.
     Object(Body),
 }
 
 impl Body {
-    /// From a JSON file (`-`: standard input), or empty.
+    /// Reads the body from a JSON file (`-` is standard input). Without a path, the body is empty.
     pub(super) fn from_file(path: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = path else {
             return Ok(Self::default());
@@ -41,7 +41,7 @@ impl Body {
         Self::from_json(path, &read_text(path)?)
     }
 
-    /// From the text of the file at `path`.
+    /// Parses the body from `text`. `path` is used only in error messages.
     pub(super) fn from_json(path: &Path, text: &str) -> Result<Self, Failure> {
         serde_json::from_str(text).map_err(|error| {
             Failure::usage(format!("{}: not a JSON object: {error}", path.display()))
@@ -55,7 +55,7 @@ impl Body {
         }
     }
 
-    /// Sets a field to JSON that keeps its text, when there is any.
+    /// Sets a field to raw JSON, if there is a value.
     pub(super) fn set_json(&mut self, name: &str, value: Option<Json>) {
         if let Some(value) = value {
             self.put(name, Member::Given(value));
@@ -71,12 +71,11 @@ impl Body {
         }
     }
 
-    /// Drops a field that another one now takes the place of.
     pub(super) fn remove(&mut self, name: &str) {
         self.0.retain(|(n, _)| n != name);
     }
 
-    /// Drops a field of an inner object that another one now takes the place of.
+    /// Removes the field `name` from the nested object `outer`.
     pub(super) fn drop_in(&mut self, outer: &str, name: &str) {
         let mut inner = self.inner(outer);
         if inner.has(name) {
@@ -98,17 +97,15 @@ impl Body {
         self.0.extend(other.0);
     }
 
-    /// Whether a field is there.
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(n, _)| n == name)
     }
 
-    /// Whether there is no field at all.
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The members of an inner object; none when it is missing or something else.
+    /// Returns a copy of the nested object `name`. It is empty if the field is missing or is not an object.
     fn inner(&self, name: &str) -> Self {
         match self.0.iter().find(|(n, _)| n == name) {
             Some((_, Member::Object(body))) => body.clone(),
@@ -117,7 +114,7 @@ impl Body {
         }
     }
 
-    /// Replaces the first member of the name, or adds one. A second one stays for the server to refuse.
+    /// Replaces the first field with this name, or adds one. A duplicate is kept, so that the server rejects it.
     fn put(&mut self, name: &str, member: Member) {
         match self.0.iter_mut().find(|(n, _)| n == name) {
             Some((_, slot)) => *slot = member,
@@ -185,7 +182,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
     text::decode(&read_bytes(path)?).map_err(|error| unreadable(path, &error))
 }
 
-/// [`read_text`] for a file that is sent in many requests, and so may be larger than one.
+/// Like [`read_text`], but with a higher size limit, for files that are sent in several requests.
 pub(super) fn read_long_text(path: &Path) -> Result<String, Failure> {
     const MIB_MAX: u64 = 512;
     let read = || {

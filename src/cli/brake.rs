@@ -1,4 +1,4 @@
-//! `punctual brake …`
+//! Implements `punctual brake` (alias `circuit-breaker`), which configures and lists circuit breakers.
 
 use clap::{Args, Subcommand, ValueEnum};
 

@@ -1,4 +1,4 @@
-//! `punctual calendar …`
+//! Implements `punctual calendar`, which manages the named lists of dates on which schedules do not fire.
 
 use std::path::{Path, PathBuf};
 
@@ -174,7 +174,8 @@ fn read(path: &Path, output: &Output) -> Result<Body, Failure> {
     Ok(body)
 }
 
-/// Writes `base` with the flags added. `body` brings what the server should judge: fields of a file that are not known here.
+/// Saves the calendar `base` with the days from the flags added. `body` keeps the file's unknown fields, so that the
+/// server validates them.
 async fn put(
     days: Days,
     mut body: Body,
@@ -228,7 +229,7 @@ async fn put(
     Ok(())
 }
 
-/// Shows all pages of a dry run.
+/// Fetches all pages of a dry run, and prints the schedules whose run times would change.
 pub(super) async fn show_moves<F>(
     fetch: impl Fn(Option<String>) -> F,
     output: &Output,

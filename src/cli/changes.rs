@@ -1,15 +1,13 @@
-//! The fields that a write changed, one line each.
-//!
-//! Callers: every `put` and `set`.
+//! Prints the fields that a `put` or `set` command changed, one per line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::output::Output;
 use punctual_wire::Json;
 
-/// Characters shown of a value.
+/// Maximum number of characters to show for a value.
 const SHOWN: usize = 60;
-/// Characters shown of what two long values have in common.
+/// Number of characters of context to show before the first difference in long values.
 const IN_COMMON: usize = 20;
 
 /// Prints the differences between two JSON objects, except in the top-level fields `ignored`.
@@ -56,7 +54,7 @@ fn compare(
         let old = before.get(name).unwrap_or(&nothing);
         let new = after.get(name).unwrap_or(&nothing);
         let place = format!("{place}{name}");
-        // A payload is one value, and its own text.
+        // A payload is compared and shown as raw JSON, not field by field.
         let is_payload = place == "payload";
         if old == new {
             continue;
@@ -80,7 +78,7 @@ fn readable(json: &Json, is_payload: bool) -> String {
     }
 }
 
-/// Both values; of long ones the part that begins shortly before they differ.
+/// Formats "old → new". Long values are shortened to the part around their first difference.
 fn shortened(old: &str, new: &str) -> String {
     let is_long = [old, new].iter().any(|text| text.chars().count() > SHOWN);
     let common = old.chars().zip(new.chars()).take_while(|(a, b)| a == b);

@@ -1,4 +1,5 @@
-//! `punctual channel …`, and `notify` of `tenant` and `queue`.
+//! Implements `punctual channel`, which manages notification channels, and the `notify` subcommands of `tenant` and
+//! `queue`.
 
 use std::path::PathBuf;
 
@@ -152,7 +153,7 @@ impl Put {
         body.add_pairs("headers", &self.headers);
         match self.body.map(|text| (Json::from_text(text.clone()), text)) {
             Some((Ok(json), _)) => body.set_json("body", Some(json)),
-            // Sent as text, such a template would not escape its values.
+            // Reject a template that looks like broken JSON, because as plain text its values would not be escaped.
             Some((Err(why), text))
                 if text
                     .trim_start()
@@ -175,7 +176,8 @@ fn warn(channel: &Channel, output: &Output) {
     }
 }
 
-/// The columns of the list come first. Keys, passwords and header values are shown only with `--output json`.
+/// Returns a channel's fields for display, starting with the columns of `channel list`. Keys, passwords and header
+/// values are shown only with `--output json`.
 fn facts(it: &Channel) -> Vec<(&'static str, String)> {
     let status = it.status.clone().unwrap_or_default();
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
@@ -223,7 +225,7 @@ pub(super) struct Subscribe {
 }
 
 impl Subscribe {
-    /// `collection` is `/v1/tenants` or `/v1/queues`.
+    /// Shows or changes the notification settings of a tenant or queue. `collection` is `/v1/tenants` or `/v1/queues`.
     pub(super) async fn run(
         self,
         collection: &str,

@@ -1,4 +1,4 @@
-//! `punctual cluster …`
+//! Implements `punctual cluster`, which shows the cluster's status and manages its members and leader.
 
 use clap::Subcommand;
 
@@ -163,7 +163,7 @@ async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), F
     Ok(())
 }
 
-/// How far a new member is, if the node that answers leads.
+/// Returns a new member's replication progress. It is available only if the responding node is the leader.
 async fn joining(node: u64, client: &Client) -> Option<(Option<(u64, u64)>, String)> {
     let cluster = client.cluster().await.ok()?.value;
     let held = cluster
@@ -229,7 +229,7 @@ fn show(cluster: &Cluster, output: &Output) {
     }
 }
 
-/// Empty on a node that does not lead.
+/// Describes the state of the leader's clock. The text is empty if the responding node is not the leader.
 fn clock_shown(cluster: &Cluster) -> String {
     let Some(clock) = &cluster.clock else {
         return String::new();

@@ -1,6 +1,6 @@
-//! `--compare`: where jobs would fire at other times than inside a program.
+//! Implements `--compare`, which shows where Punctual's run times differ from those of the Rust `cron` crate.
 //!
-//! Callers: `preview`, `import`. The comparing is `punctual_compare`'s. No server is asked: the zone data is the bundled one.
+//! `punctual_compare` does the comparison with the bundled time zone data, so no server is needed.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use punctual_compare::{Comparison, Question, Side, compare};
 use punctual_crontab::{Job, Plan};
 use punctual_wire::Instant;
 
-/// Differences shown for a line of a crontab.
+/// Maximum number of differences to show for each crontab line.
 const SHOWN_OF_LINE: usize = 3;
 
 /// Libraries that programs schedule with.
@@ -27,7 +27,7 @@ pub(super) enum Library {
     RustCron,
 }
 
-/// Compares one rule: an expression and its zone.
+/// Compares the run times of one cron expression in one time zone.
 pub(super) fn rule(
     (cron, time_zone): (&str, &str),
     after: Option<&str>,
@@ -101,7 +101,7 @@ fn show(found: &Comparison, output: &Output) {
     }
 }
 
-/// What one side does not take as it is.
+/// Prints why Punctual or the `cron` crate rejected the expression, if either did.
 fn refusals(found: &Comparison, place: &str, output: &Output) {
     if let Some(refused) = &found.refused_there {
         output.line(&format!("{place}rejected by the cron crate: {refused}"));
@@ -111,7 +111,7 @@ fn refusals(found: &Comparison, place: &str, output: &Output) {
     }
 }
 
-/// Compares every job of a crontab. The exit code tells of refused lines, as for an import.
+/// Compares every job of a crontab. As for an import, the exit code shows whether any line was rejected.
 pub(super) fn crontab(plan: &Plan, zones: &ZoneData, output: &Output) -> Result<Code, Failure> {
     let after = now();
     let mut known: BTreeMap<(&str, &str), Comparison> = BTreeMap::new();

@@ -1,7 +1,9 @@
-//! `punctual completions`: words from the definition of the command line, names from the server.
+//! Implements `punctual completions`. Commands and flags are completed from the CLI's definition, and object names from
+//! the server.
 //!
-//! A shell's script calls the hidden `punctual names -- WORDS…` with the line so far. Invariant: that says nothing but names,
-//! whatever goes wrong, and waits for a second at most.
+//! The shell script gets names by calling the hidden command `punctual names -- WORDS…` with the line so far.
+//!
+//! Invariant: that command prints only names, never errors, and waits for at most a second.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use super::output::Output;
 use punctual_client::{Call, Method};
 use punctual_wire::Page;
 
-/// Stands for the word that is being typed, to see which argument takes it.
+/// A placeholder for the word being completed. Parsing the line shows which argument receives it.
 const MARK: &str = "\u{1}";
 
 const BASH: &str = r#"
@@ -54,7 +56,7 @@ pub(super) fn script(shell: Shell, output: &Output) {
     output.pass_on(false, &script);
 }
 
-/// The list that holds names for the marked word, and the field of its items that is the name.
+/// Returns the API list that can complete the placeholder, and the field that holds each item's name.
 fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static str)> {
     let is_marked = |id: &&str| {
         matches
@@ -80,7 +82,8 @@ fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static st
     }
 }
 
-/// The names that the last of `words` may become; of schedules a thousand that begin so, of others among the first thousand.
+/// Returns the object names that complete the last of `words`. Schedules give up to 1,000 matches. Other lists are
+/// searched only in their first 1,000 items.
 pub(super) async fn names(words: &[String]) -> Option<Vec<String>> {
     let (typed, before) = words.split_last()?;
     let line = before.iter().map(String::as_str).chain([MARK]);
@@ -89,7 +92,7 @@ pub(super) async fn names(words: &[String]) -> Option<Vec<String>> {
         .try_get_matches_from(line)
         .ok()?;
     let (list, field) = wanted(&matches, matches.subcommand_name().unwrap_or_default())?;
-    // A line that is not whole gets no defaults from the parser.
+    // clap fills in no defaults for an incomplete command line, so get them by parsing an empty one.
     let plain = Connection::augment_args(Command::new(""))
         .try_get_matches_from([""])
         .ok()?;
@@ -115,7 +118,7 @@ pub(super) async fn names(words: &[String]) -> Option<Vec<String>> {
         .items
         .iter()
         .filter_map(|item| item[field].as_str());
-    // Workers choose their own names: nothing that a shell would act on gets onto the line.
+    // Workers choose their own names, so omit any name with characters that a shell would interpret.
     let is_plain = |name: &&str| {
         name.chars()
             .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))

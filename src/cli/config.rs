@@ -1,4 +1,4 @@
-//! `punctual config …`: what a node would go by, without starting one.
+//! Implements `punctual config`, which checks or prints a node's configuration without starting the node.
 
 use clap::Subcommand;
 use serde_json::json;

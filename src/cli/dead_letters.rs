@@ -1,4 +1,4 @@
-//! `punctual execution dead-letters`: what went wrong, and how often.
+//! Implements `punctual execution dead-letters`, which groups permanently failed jobs by error and counts them.
 
 use super::exit::Code;
 use super::failure::Failure;
@@ -30,7 +30,7 @@ fn row(group: &DeadLetterGroup) -> Vec<String> {
     let error = [&group.error_type, &group.message];
     let error = error.into_iter().flatten().filter(|text| !text.is_empty());
     let error = error.cloned().collect::<Vec<_>>().join(": ");
-    // The group of those that found no room for one of their own is named by zeros.
+    // An all-zero id marks the catch-all group, which is used when there are too many different errors.
     let is_rest = group.group.bytes().all(|digit| digit == b'0');
     vec![
         group.count.to_string(),

@@ -1,4 +1,4 @@
-//! `punctual execution …`
+//! Implements `punctual execution`, which submits, inspects, cancels and retries jobs.
 
 mod job;
 mod list;
@@ -25,7 +25,7 @@ use punctual_wire::{
     Span,
 };
 
-/// Wait of a bare `--wait`.
+/// The timeout when `--wait` is given without a value.
 pub(super) const WAIT: &str = "5m";
 
 /// Verbs of `execution`.
@@ -184,11 +184,11 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     }
 }
 
-/// Shows an execution; of one that waits also for what, which only the leader knows for certain.
+/// Prints an execution. If it is waiting, also fetches the reason from the leader, which alone knows it for certain.
 async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, Failure> {
     let mut answer = client.v1().get_execution(execution, Duration::ZERO).await?;
     if answer.value.waiting_for.is_some() && !output.is_json() {
-        // An older server does not know the call: then its own few words are shown.
+        // Older servers lack this endpoint. In that case, show the execution's own short `waiting_for` text.
         let explained = client.explain_execution(execution).await.ok();
         let gate = explained.and_then(|explained| explained.value.waiting_for);
         answer.value.waiting_for = gate
@@ -246,7 +246,7 @@ pub(super) fn show_moved(e: &Execution, output: &Output) {
     });
 }
 
-/// Exit code 1 when something is still there that was to go.
+/// Deletes dead letters. The exit code is 1 if any of them could not be deleted.
 async fn discard(
     executions: Vec<String>,
     reason: Option<String>,
@@ -298,7 +298,7 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
     Ok(Code::Ok)
 }
 
-/// Long polls until the execution is final or the time is over.
+/// Long-polls until the execution finishes or `wait` has passed.
 pub(super) async fn wait_for(
     execution: &str,
     wait: Duration,

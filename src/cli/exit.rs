@@ -1,10 +1,10 @@
-//! Exit codes: one table for the program, its help and its documentation.
+//! Defines the CLI's exit codes in one table, which also generates their help text and documentation.
 
 use std::process::ExitCode;
 
 macro_rules! codes {
     ($($name:ident = $number:literal, $about:literal;)*) => {
-        /// How a command ended.
+        /// The exit code of a command.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Code { $(#[doc = $about] $name = $number,)* }
 
@@ -12,7 +12,7 @@ macro_rules! codes {
         pub const TABLE: &[(u8, &str)] = &[$(($number, $about),)*];
 
         impl Code {
-            /// The number.
+            /// The numeric exit code.
             #[must_use]
             pub const fn number(self) -> u8 {
                 self as u8

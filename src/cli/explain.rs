@@ -1,14 +1,14 @@
-//! `punctual execution|schedule|queue explain`: what something waits for.
+//! Prints the result of `punctual execution|schedule|queue explain`, which says why jobs are waiting.
 
 use super::occurrence::{millis, shown};
 use super::output::Output;
 use punctual_wire::{ExplainedGate, Explanation, WaitingWork};
 
-/// Prints an explanation: the sentence, what else is in the way, and what waits.
+/// Prints an explanation: the main reason, any other unmet conditions, and the waiting jobs.
 pub(super) fn show(e: &Explanation, output: &Output) {
     let first = e.waiting_for.as_ref();
     output.line(&first.map_or_else(|| e.summary.clone(), sentence));
-    // The first one that is shut is the sentence already.
+    // Skip the first unmet condition, because it was just printed as the main reason.
     let others = e.gates.iter().filter(|gate| !gate.passed).skip(1);
     let mut facts: Vec<(&str, String)> = others.map(|gate| ("and", sentence(gate))).collect();
     facts.push(("state", state(e)));
@@ -25,7 +25,7 @@ pub(super) fn show(e: &Explanation, output: &Output) {
     }
 }
 
-/// The state, and for how long it has been that.
+/// Formats the current state, and how long it has lasted.
 fn state(e: &Explanation) -> String {
     let (Some(since), Some(at)) = (e.since, e.at) else {
         return e.state.clone();
@@ -34,7 +34,7 @@ fn state(e: &Explanation) -> String {
     format!("{} for {long}, since {}", e.state, shown(Some(since)))
 }
 
-/// Why something waits at a gate, and until when it will at least.
+/// Describes an unmet grant condition (a "gate" in the API), and the earliest time at which it can be met.
 pub(super) fn sentence(gate: &ExplainedGate) -> String {
     let why = gate.detail.as_deref().unwrap_or(&gate.gate);
     match gate.until {

@@ -1,4 +1,4 @@
-//! Why a command failed, for people and for the exit code.
+//! Defines the CLI's error type, and turns it into a message and an exit code.
 
 use std::ffi::OsString;
 
@@ -7,7 +7,7 @@ use punctual_config::ConfigError;
 
 use super::exit::Code;
 
-/// Fields whose flags have names of their own.
+/// Maps API fields to the flags that set them, where the names differ.
 const RENAMED: &[(&str, &str)] = &[
     ("/timeouts/attempt", "attempt-timeout"),
     ("/timeouts/start", "start-timeout"),
@@ -23,18 +23,18 @@ const RENAMED: &[(&str, &str)] = &[
     ("/notify/http", "notify-post"),
 ];
 
-/// A command that failed.
+/// The reason why a command failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// What the user gave is wrong.
+    /// The command line or an input file is invalid.
     Usage(String),
     /// The configuration of a node is wrong.
     Config(ConfigError),
-    /// A call failed.
+    /// An API request failed.
     Call(Error),
-    /// Anything else.
+    /// Any other error, with its message.
     Other(String),
-    /// One of these, from a command that has exit codes of its own.
+    /// A failure with an explicit exit code, for commands that define their own codes.
     Coded(Code, Box<Self>),
 }
 
@@ -62,7 +62,8 @@ impl Failure {
         }
     }
 
-    /// With the flags among `words` in the place of the fields that they filled.
+    /// Replaces API field names in the error with the flags that set those fields, if the command line `words` has
+    /// them.
     pub(super) fn with_flags(mut self, words: &[OsString]) -> Self {
         let Self::Call(Error::Problem(problem)) = &mut self else {
             return self;
@@ -96,7 +97,7 @@ impl Failure {
         self
     }
 
-    /// For programs: the exit code, the message, and what the server answered.
+    /// Formats the failure for `--output json`: the exit code, the message, and the server's error response.
     pub(super) fn to_json(&self) -> serde_json::Value {
         let mut told = serde_json::json!({
             "exit_code": self.code().number(),
@@ -112,7 +113,7 @@ impl Failure {
         told
     }
 
-    /// The message, in lines: what, then where and how to mend it.
+    /// Formats the message as lines: first the error, then its location and how to fix it.
     pub(super) fn lines(&self) -> Vec<String> {
         match self {
             Self::Usage(text) | Self::Other(text) => text.lines().map(str::to_owned).collect(),
@@ -125,7 +126,7 @@ impl Failure {
                     &problem.detail
                 };
                 let mut lines = vec![format!("{what} ({} {})", problem.status, problem.code)];
-                // With one place the detail usually is the place's own.
+                // Skip field errors that the main message already contains, as it usually does when there is only one.
                 for place in problem.errors.iter().filter(|p| !what.contains(&p.detail)) {
                     lines.push(format!("  at {}: {}", place.pointer, place.detail));
                 }

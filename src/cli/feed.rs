@@ -1,4 +1,4 @@
-//! `punctual feed …`
+//! Implements `punctual feed`, which enables, disables and reads the change feed.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ async fn read(read: Read, client: &Client, output: &Output) -> Result<Code, Fail
         queue: read.queue,
         kind: read.kind,
     };
-    // The first call does not wait: a repeat of `now` would mean a later position.
+    // The first request does not long-poll, because a retry with `now` would start later and could miss events.
     let (mut after, mut wait) = (read.after, Duration::ZERO);
     loop {
         let page = client.poll_events(&filter, &after, wait).await?.value;

@@ -1,4 +1,4 @@
-//! `punctual forecast`
+//! Implements `punctual forecast`, which shows how many scheduled runs are coming up.
 
 use clap::Args;
 
@@ -10,7 +10,7 @@ use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_wire::Instant;
 
-/// Schedules that people are shown.
+/// Number of busiest schedules to show in the table.
 const SHOWN: usize = 10;
 
 /// What `forecast` is given.

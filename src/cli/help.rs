@@ -1,6 +1,6 @@
-//! Additions to `--help`: command groups, examples, and the global options shown only once.
+//! Customises `--help`: groups the commands, adds examples, and shows the global options only once.
 //!
-//! Callers: `cli::run`. Invariant: every command has an example, of its own or from `examples.txt`, whose lines all parse.
+//! Invariant: every command has an example, either its own or one from `examples.txt`. Every line of that file parses.
 
 use clap::builder::StyledStr;
 use clap::{Command, CommandFactory};
@@ -34,7 +34,8 @@ const GROUPS: &[(&str, &str)] = &[
     ("Servers", "serve config cluster backup store bench"),
 ];
 
-/// The whole command line. The options of all commands are shown only `at_top`, where no command is named.
+/// Builds the CLI's clap definition. The help lists the global options only if `at_top`, which means that no subcommand
+/// was given.
 pub(super) fn command(at_top: bool) -> Command {
     let mut command = Arguments::command();
     if let Some(commit) = option_env!("PUNCTUAL_COMMIT") {
@@ -90,7 +91,7 @@ fn top_template(top: &Command) -> StyledStr {
 }
 
 fn with_examples(command: Command, above: &str) -> Command {
-    /// Of a noun, the first ones are enough.
+    /// Maximum number of examples. For a command group, the first few are enough.
     const SHOWN: usize = 3;
     let words = format!("{above} {}", command.get_name());
     let own = command.get_after_help().map(|text| format!("{text}\n\n"));

@@ -1,4 +1,4 @@
-//! `punctual host …`
+//! Implements `punctual host`, which lists and retires the machines that workers run on.
 
 use clap::Subcommand;
 

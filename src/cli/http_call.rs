@@ -1,6 +1,4 @@
-//! Work that is an HTTP call, as flags.
-//!
-//! Callers: `schedule put|set`, `execution submit`. The calls are made by `worker::http`.
+//! Defines the flags that describe an HTTP job, and converts them to request fields.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +40,7 @@ pub(super) struct HttpArgs {
 }
 
 impl HttpArgs {
-    /// Refuses a call without a URL, for work that is defined as a whole.
+    /// Rejects HTTP flags without a URL. Used by commands that define a whole job, rather than change part of one.
     pub(super) fn must_be_whole(&self) -> Result<(), Failure> {
         let call = self.read();
         match call.url.is_none() && call != HttpCall::default() {
@@ -67,7 +65,7 @@ impl HttpArgs {
         Ok(())
     }
 
-    /// Fields whose place a whole call takes.
+    /// Returns the job fields to remove, because an HTTP job with a URL replaces them.
     pub(super) fn displaced(&self) -> &'static [&'static str] {
         match self.read().url {
             Some(_) => &["kind", "payload"],
@@ -119,7 +117,7 @@ fn combined(headers: &[(String, String)]) -> BTreeMap<String, String> {
     all
 }
 
-/// JSON as it was written, any other text as a string.
+/// Keeps valid JSON as it is, and turns any other text into a JSON string.
 fn as_json(text: &str) -> Option<Json> {
     let written = Json::from_text(text.to_owned());
     written.or_else(|_| Json::from_value(text)).ok()

@@ -1,4 +1,5 @@
-//! `punctual key …`, and the flags by which other commands name rates, keys and workers.
+//! Implements `punctual key`, which limits and pauses concurrency keys. It also defines the shared flags for rate
+//! limits, concurrency keys and worker labels.
 
 use clap::{Args, Subcommand};
 

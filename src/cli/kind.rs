@@ -1,4 +1,4 @@
-//! `punctual kind …`
+//! Implements `punctual kind`, which pauses and resumes all jobs of a kind.
 
 use clap::Subcommand;
 

@@ -1,11 +1,11 @@
-//! The command line: noun, then verb.
+//! Implements the `punctual` command-line tool. Most commands have the form `punctual NOUN VERB`, such as
+//! `punctual schedule put`.
 //!
-//! Purpose: everything that `punctual …` does, on top of `client`, `worker`, `crontab`, `import`, `compare`,
-//! `config` and `node`.
-//! Callers: `main`. Invariants:
-//! 1. Only `output` prints; everything else hands it values.
-//! 2. Every way to fail has an exit code of [`exit::Code`], and a message that names the place and the fix.
-//! 3. With `--output json` standard output holds JSON only: for one object what the server sent, unchanged.
+//! Invariants:
+//! 1. Only the `output` module prints. Other modules pass values to it.
+//! 2. Every failure has an exit code from [`exit::Code`], and a message that says what is wrong and how to fix it.
+//! 3. With `--output json`, standard output contains only JSON. A single object is printed exactly as the server sent
+//!    it.
 
 #![cfg_attr(
     test,
@@ -86,7 +86,7 @@ use failure::Failure;
 use output::Output;
 use punctual_client::worker::process::exec_as;
 
-/// Verbs that only read, and so may be watched.
+/// The read-only subcommands, which may be used with `--watch`.
 const READS: &[&str] = &[
     "chain",
     "dead-letters",
@@ -154,7 +154,7 @@ fn run(words: &[OsString]) -> ExitCode {
             output.failure(&failure);
             failure.code()
         });
-        // Whoever watches a cluster wants to see it come back.
+        // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
         if !is_watched
             || output.is_closed()
             || !matches!(code, exit::Code::Ok | exit::Code::Unavailable)
@@ -180,7 +180,8 @@ fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments
     Ok(arguments)
 }
 
-/// Whether the command has the exit codes of plans, even if its words are wrong: a typo must not read as "2: changes".
+/// Whether the command uses the exit codes for plans, even if its arguments are invalid. A usage error must not exit
+/// with 2, which there means "changes are pending".
 fn is_about_plan(words: &[OsString]) -> bool {
     let lenient = help::command(false)
         .ignore_errors(true)
@@ -193,7 +194,7 @@ fn is_about_plan(words: &[OsString]) -> bool {
     }
 }
 
-/// The last word of the command.
+/// Returns the name of the innermost subcommand.
 fn verb(matches: &ArgMatches) -> &str {
     let below = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
     below.last().map_or("", |(name, _)| name)
@@ -254,7 +255,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Forecast(args) => forecast::run(args, &client, output).await,
         Noun::Preview(rule) => preview::run(rule, &client, output).await,
         Noun::Import(what) => import::run(what, connection, output).await,
-        // These need no client: `dispatch` has taken them.
+        // `dispatch` has already handled the remaining commands.
         _ => Ok(exit::Code::Ok),
     };
     newer_server::warn(&client, output);

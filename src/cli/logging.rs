@@ -1,6 +1,6 @@
-//! Logs to standard error.
+//! Sets up logging to standard error.
 //!
-//! Callers: `serve`, `worker`. Invariant: installed once per process.
+//! Invariant: the logger is installed only once per process.
 
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
@@ -10,7 +10,7 @@ use tracing_subscriber::{Layer, fmt};
 use super::failure::Failure;
 use punctual_config::LogFormat;
 
-/// Sends what `level` lets through to standard error.
+/// Sends log messages that pass the `level` filter to standard error.
 pub(super) fn to_stderr(level: &str, format: LogFormat) -> Result<(), Failure> {
     let filter: Targets = level.parse().map_err(|e| {
         Failure::usage(format!(

@@ -1,7 +1,7 @@
-//! `punctual login` and `punctual logout`.
+//! Implements `punctual login` and `punctual logout`.
 //!
-//! The provider sends the browser to the console, which passes the authorization code on to a listener on loopback. So the provider
-//! needs only one redirect URL, and the client secret stays on the server.
+//! The identity provider redirects the browser to the console, which passes the authorization code on to a listener on
+//! loopback. So the provider needs only one redirect URL, and the client secret stays on the server.
 
 pub(super) mod saved;
 
@@ -83,9 +83,9 @@ pub(super) async fn logout(connection: &Connection, output: &Output) -> Result<C
     if let Some(session) = &session {
         let client = connection.client_with(Some(ApiToken::read(&session.secret)?))?;
         match client.revoke_token(&session.token.token).await {
-            // The file stays, so that the command can be repeated.
+            // Keep the saved token, so that the logout can be retried.
             Err(error) if error.is_transient() => return Err(error.into()),
-            // Any other error means that the token no longer works there.
+            // Any other error means that the server already rejects the token.
             _ => {}
         }
     }
@@ -98,7 +98,7 @@ pub(super) async fn logout(connection: &Connection, output: &Output) -> Result<C
     Ok(Code::Ok)
 }
 
-/// What the listener needs to finish the sign-in.
+/// The state that the loopback listener needs to finish a sign-in.
 struct Waiting {
     client: Client,
     attempt: Attempt,
@@ -155,7 +155,7 @@ async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<New
     })
 }
 
-/// The address is printed too, so a machine without a browser is no error.
+/// Tries to open `address` in a browser. Failures are ignored, because the address is also printed.
 fn open_browser(address: &str) {
     let usual = if cfg!(target_os = "macos") {
         "open"

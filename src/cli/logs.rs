@@ -1,4 +1,5 @@
-//! `punctual execution logs`, `schedule logs`, `schedule trigger --follow` and `queue limit-logs`.
+//! Implements the job log commands: `punctual execution logs`, `schedule logs`, `schedule trigger --follow` and
+//! `queue limit-logs`.
 
 use std::time::Duration;
 
@@ -176,7 +177,7 @@ pub(super) async fn limit(
 /// Writes entries to standard output. When dropped, it leaves the terminal at the start of a line and without a colour.
 struct Printer<'a> {
     output: &'a Output,
-    /// That of the last entry.
+    /// The attempt number of the last printed entry.
     attempt: Option<u32>,
     is_line_open: bool,
     is_coloured: bool,

@@ -1,6 +1,6 @@
-//! Shows enum values of a newer server that this version does not know.
+//! Shows enum values that a newer server sends and this version does not know.
 //!
-//! Callers: `cli`, `paging`. The client reads such a value as the field's default, which must not pass for the real one.
+//! The client parses such a value as the field's default, which users must not mistake for the real value.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +10,7 @@ use super::output::Output;
 use punctual_client::{Answer, Client};
 use punctual_wire::Page;
 
-/// Names the unknown values that a command has met.
+/// Prints a warning for each unknown value that the command received.
 pub(super) fn warn(client: &Client, output: &Output) {
     for unknown in client.unknown_values() {
         output.note(&format!(
@@ -21,7 +21,8 @@ pub(super) fn warn(client: &Client, output: &Output) {
     }
 }
 
-/// The table rows of a page, with the server's own word in each column that is named after a field with an unknown value.
+/// Builds the table rows for a page. Where a column's field has an unknown value, it shows the server's text instead of
+/// the default.
 pub(super) fn rows<T: Serialize + DeserializeOwned>(
     page: &Answer<Page<T>>,
     headings: &[&str],

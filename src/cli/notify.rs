@@ -1,6 +1,4 @@
-//! Notices, as flags.
-//!
-//! Callers: `schedule put|set`, `execution submit`, `brake put`.
+//! Defines the `--notify-*` flags, and converts them to request fields.
 
 use clap::Args;
 use serde_json::json;

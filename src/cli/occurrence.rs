@@ -1,6 +1,4 @@
-//! Rules as flags; instants and JSON for people.
-//!
-//! Callers: `schedule put`, `schedule set`, `preview`, and every table that shows a time.
+//! Defines the flags for a schedule's timing rule, and formats times, durations and JSON values for display.
 
 use clap::Args;
 
@@ -9,7 +7,7 @@ use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Millis, duration};
 use punctual_wire::{Instant, Json};
 
-/// The fields that name a rule, each with those that only it has; one of them excludes the others.
+/// The mutually exclusive kinds of rule, each with the extra fields that only this kind has.
 const KINDS: [(&str, &[&str]); 6] = [
     ("at", &[]),
     ("cron", &["dialect", "day_match", "dst_gap", "dst_overlap"]),
@@ -19,7 +17,7 @@ const KINDS: [(&str, &[&str]); 6] = [
     ("iso8601", &[]),
 ];
 
-/// How much of a payload is shown.
+/// Maximum number of characters to show from a payload.
 const BRIEF_CHARS: usize = 500;
 
 /// A rule on the command line.
@@ -67,7 +65,7 @@ impl RuleArgs {
         ]
     }
 
-    /// The fields of `rule` that make way for the kind of rule that the flags name.
+    /// Returns the `rule` fields to remove, because they conflict with the kind of rule that the flags set.
     pub(super) fn displaced(&self) -> Vec<&'static str> {
         let kinds = self.kinds();
         let Some((wanted, _)) = kinds.iter().find(|(_, value)| value.is_some()) else {
@@ -94,7 +92,7 @@ impl RuleArgs {
         !self.calendars.is_empty()
     }
 
-    /// Lays the flags over `rule` in a body.
+    /// Writes the flags into the body's `rule`, overriding existing values.
     pub(super) fn lay_over(&self, body: &mut Body) {
         for name in self.displaced() {
             body.drop_in("rule", name);
@@ -117,13 +115,13 @@ impl RuleArgs {
     }
 }
 
-/// An instant without the milliseconds that nobody reads when they are zero; empty when there is none.
+/// Formats a timestamp, omitting the milliseconds if they are zero. `None` gives an empty string.
 pub(super) fn shown(at: Option<Instant>) -> String {
     at.map(|at| at.to_string().replace(".000Z", "Z"))
         .unwrap_or_default()
 }
 
-/// How long ago, by this machine's clock, in its largest unit.
+/// Formats the time since `at` in its largest unit, using this machine's clock.
 pub(super) fn age(at: Option<Instant>) -> String {
     at.map(|at| duration::rough(SystemClock.wall().since(at.0)).replace(' ', ""))
         .unwrap_or_default()
@@ -137,7 +135,7 @@ pub(super) fn brief(json: &Json) -> String {
     }
 }
 
-/// Milliseconds as people read them.
+/// Formats milliseconds as a human-readable duration.
 pub(super) fn millis(ms: u64) -> String {
     match ms {
         0..=999 => format!("{ms}ms"),

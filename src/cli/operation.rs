@@ -1,4 +1,4 @@
-//! `punctual operation …` and `punctual schedule backfill`: many things at once.
+//! Implements `punctual operation` and `punctual schedule backfill`, which start and control bulk operations.
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -242,7 +242,7 @@ async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Fai
         mode: start.now.then_some(CancelMode::Now),
         set: None,
     };
-    // As it was given, so that the server judges every field of it.
+    // Send the JSON from `--set` unchanged, so that the server validates all its fields.
     let mut body = serde_json::json!(body);
     if let (Some(fields), Some(set)) = (body.as_object_mut(), start.set) {
         fields.insert("set".to_owned(), set);
@@ -286,7 +286,7 @@ pub(super) async fn backfill(
     follow(answer, care.wait, client, output).await
 }
 
-/// Runs the dead letters that match again.
+/// Starts a bulk operation that replays the dead letters that match `filter`.
 pub(super) async fn replay(
     filter: Filter,
     care: Care,
@@ -303,7 +303,7 @@ pub(super) async fn replay(
     start(all, client, output).await.map(|()| Code::Ok)
 }
 
-/// Says that it has begun; on a terminal, or if asked to `wait`, stays until it has ended or paused.
+/// Reports that an operation has started. On a terminal, or with `wait`, shows its progress until it ends or pauses.
 async fn follow(
     mut answer: Answer<Operation>,
     wait: bool,
@@ -378,7 +378,7 @@ const fn word(state: OperationState) -> &'static str {
     }
 }
 
-/// The settings of a filter, as they were given.
+/// Formats the conditions of an operation's filter for display.
 fn filter(filter: &OperationFilter) -> String {
     let value = serde_json::to_value(filter).unwrap_or_default();
     let fields = value.as_object().into_iter().flatten();

@@ -1,7 +1,8 @@
-//! The only place that prints.
+//! Prints all output of the CLI, as text, tables or JSON.
 //!
-//! Callers: every command. Invariants: text from a server or a file cannot move the cursor or change colours (control
-//! characters are replaced); a closed pipe ends the output, not the program with a panic.
+//! Invariants:
+//! 1. Control characters are replaced, so text from a server or a file cannot move the cursor or change colours.
+//! 2. A closed pipe ends the output without a panic.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -49,9 +50,9 @@ type Sink = Mutex<Box<dyn Write + Send>>;
 pub(super) struct Output {
     format: Format,
     color: bool,
-    /// Width of the terminal; `None`: standard output goes elsewhere.
+    /// Terminal width of standard output, or `None` if it is not a terminal.
     columns: Option<usize>,
-    /// The same for standard error.
+    /// Terminal width of standard error, or `None` if it is not a terminal.
     error_columns: Option<usize>,
     is_closed: AtomicBool,
     out: Sink,
@@ -95,7 +96,7 @@ impl Output {
         }
     }
 
-    /// Another handle on the same streams and settings, for tasks that outlive a call.
+    /// Creates another handle to standard output and error with the same settings, for background tasks to own.
     pub(super) fn for_worker(&self) -> Self {
         Self::new(
             self.format,
@@ -113,7 +114,7 @@ impl Output {
         self.color
     }
 
-    /// An answer: for programs as it was sent, for people as `show` prints it.
+    /// Prints a response: unchanged with `--output json`, and otherwise through `show`.
     pub(super) fn answer<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
         if self.is_json() {
             let text = answer.text.trim_end();
@@ -123,7 +124,7 @@ impl Output {
         }
     }
 
-    /// A value of our own making.
+    /// Prints a value as one line of JSON.
     pub(super) fn json<T: Serialize + ?Sized>(&self, value: &T) {
         match serde_json::to_string(value) {
             Ok(text) => self.write_line(&self.out, &text),
@@ -131,17 +132,17 @@ impl Output {
         }
     }
 
-    /// A line for people on standard output.
+    /// Prints a human-readable line to standard output.
     pub(super) fn line(&self, text: &str) {
         self.write_line(&self.out, &self.paint(&clean(text)));
     }
 
-    /// A remark on standard error, in either format.
+    /// Prints a message to standard error, whatever the output format.
     pub(super) fn note(&self, text: &str) {
         self.write_line(&self.err, &clean(text));
     }
 
-    /// Rows under headings; columns as wide as they need, or as the terminal allows.
+    /// Prints a table. Columns are as wide as their content, as far as the terminal allows.
     pub(super) fn table(&self, headings: &[&str], rows: &[Vec<String>]) {
         let rows: Vec<Vec<String>> = rows
             .iter()
@@ -177,7 +178,7 @@ impl Output {
         }
     }
 
-    /// Names and values below each other; empty values are left out.
+    /// Prints one name and value per line, omitting empty values.
     pub(super) fn record(&self, pairs: &[(&str, String)]) {
         let shown: Vec<_> = pairs.iter().filter(|(_, v)| !v.is_empty()).collect();
         let width = shown
@@ -190,14 +191,14 @@ impl Output {
         }
     }
 
-    /// Text with line ends, indented.
+    /// Prints multi-line text, indented.
     pub(super) fn block(&self, text: &str) {
         for line in text.lines() {
             self.line(&format!("    {line}"));
         }
     }
 
-    /// What went wrong, on standard error: in lines for people, as one object for programs.
+    /// Prints an error to standard error, as text or as one JSON object.
     pub(super) fn failure(&self, failure: &Failure) {
         if self.is_json() {
             return self.write_line(&self.err, &failure.to_json().to_string());
@@ -220,27 +221,27 @@ impl Output {
         }
     }
 
-    /// Bytes of a child, passed on as they are.
+    /// Writes raw bytes, such as a child process's output, and ignores write errors.
     pub(super) fn pass_on(&self, to_err: bool, bytes: &[u8]) {
         let sink = if to_err { &self.err } else { &self.out };
         let mut sink = sink.lock();
-        // A closed pipe is nobody's mistake here.
+        // A closed pipe is not an error here.
         let _closed = sink.write_all(bytes).and_then(|()| sink.flush());
     }
 
-    /// Bytes that somebody relies on; a closed pipe is a failure here.
+    /// Writes raw bytes to standard output, and fails if the pipe is closed. Use it for data that must be complete.
     pub(super) fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         let mut out = self.out.lock();
         out.write_all(bytes)?;
         out.flush()
     }
 
-    /// Whether somebody looks at standard error, so that a line can be drawn again there.
+    /// Whether standard error is a terminal, so that a line can be redrawn.
     pub(super) const fn redraws(&self) -> bool {
         self.error_columns.is_some()
     }
 
-    /// Puts `text` in the place of the line drawn before.
+    /// Replaces the current terminal line with `text`.
     pub(super) fn redraw(&self, text: &str) {
         if let Some(columns) = self.error_columns {
             let line = cut(&clean(text), columns.saturating_sub(1));
@@ -248,7 +249,7 @@ impl Output {
         }
     }
 
-    /// Clears the terminal, if this is one.
+    /// Clears the screen if standard output is a terminal.
     pub(super) fn on_a_new_screen(&self) -> &Self {
         if self.columns.is_some() {
             self.pass_on(false, b"\x1b[H\x1b[2J");
@@ -256,7 +257,7 @@ impl Output {
         self
     }
 
-    /// Whether the reader has gone (`| head`). That ends the output; there is nobody to tell.
+    /// Whether the reader has closed the pipe, as `| head` does. The output then ends silently.
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }
@@ -267,7 +268,7 @@ impl Output {
         }
     }
 
-    /// Colours the words that say how something stands.
+    /// Colours status words, such as "succeeded" and "failed".
     fn paint(&self, line: &str) -> String {
         if !self.color {
             return line.to_owned();
@@ -292,9 +293,10 @@ impl Output {
     }
 }
 
-/// What clap has to say: help and version on standard output, mistakes on standard error.
+/// Prints clap's message, and returns the exit code. Help and version go to standard output, and usage errors to
+/// standard error.
 pub(super) fn usage(error: &clap::Error) -> ExitCode {
-    // A closed pipe is nobody's mistake here.
+    // A closed pipe is not an error here.
     let _closed = error.print();
     if error.use_stderr() {
         Code::Usage.into()
@@ -313,10 +315,10 @@ fn terminal_takes_color() -> bool {
     io::stdout().is_terminal() && !set("NO_COLOR") && !dumb
 }
 
-/// Makes a table fit: the widest columns give way, and when all are narrow the last ones go. The first stays whole: it holds
-/// the names that people copy.
+/// Fits a table into the terminal by shrinking the widest columns, and then dropping the last ones. The first column is
+/// never cut, because users copy names from it.
 fn narrow(widths: &mut Vec<usize>, columns: usize) {
-    /// A state fits, and of an instant the date, the hour and the minute.
+    /// Minimum width of a shrunk column. It fits a state name, or a timestamp up to the minute.
     const NARROW: usize = 17;
     while widths.len() > 1 && widths.iter().map(|width| width + 2).sum::<usize>() - 2 > columns {
         match widths
@@ -355,7 +357,7 @@ fn aligned(cells: &[String], widths: &[usize]) -> String {
     line.trim_end().to_owned()
 }
 
-/// Replaces what a terminal would obey.
+/// Replaces control characters, which a terminal would interpret.
 fn clean(text: &str) -> String {
     text.chars()
         .map(|c| {
@@ -374,7 +376,7 @@ pub(super) mod testing {
 
     use super::*;
 
-    /// Collects what is printed.
+    /// Captures printed output for tests.
     #[derive(Clone, Default)]
     pub(crate) struct Pages(Arc<Mutex<Vec<u8>>>);
 

@@ -1,6 +1,6 @@
-//! Lists over several pages.
+//! Fetches and prints paginated lists.
 //!
-//! Callers: every `list`. Invariant: at most `limit` items are shown, and a note says when there are more.
+//! Invariant: at most `limit` items are shown, and a note says when there are more.
 
 use clap::Args;
 
@@ -9,7 +9,7 @@ use super::output::Output;
 use punctual_client::{Answer, Error, ListFilter};
 use punctual_wire::{Json, Page};
 
-/// Largest page.
+/// Maximum number of items in one page.
 const PAGE_MAX: u32 = 1_000;
 
 /// How much of a list is shown.
@@ -27,7 +27,7 @@ pub(super) struct PageArgs {
 }
 
 impl PageArgs {
-    /// Most items shown.
+    /// Maximum number of items to show.
     pub(super) const fn most(&self) -> u32 {
         if self.all { u32::MAX } else { self.limit }
     }
@@ -57,7 +57,7 @@ pub(super) struct ListArgs {
 }
 
 impl ListArgs {
-    /// What the server is asked for, for one page.
+    /// Builds the filter for requesting one page.
     pub(super) fn filter(&self, page_size: u32, cursor: Option<String>) -> ListFilter {
         ListFilter {
             state: self.state.clone(),
@@ -84,7 +84,7 @@ where
     F: Future<Output = Result<Answer<Page<T>>, Error>>,
 {
     let mut rows = Vec::new();
-    // The items as they were sent, for programs.
+    // The items exactly as the server sent them, for `--output json`.
     let mut sent: Vec<Json> = Vec::new();
     let mut cursor = args.cursor.clone();
     loop {

@@ -1,4 +1,4 @@
-//! `punctual preview`
+//! Implements `punctual preview`, which shows when a rule would fire without saving it.
 
 use clap::Args;
 

@@ -1,7 +1,6 @@
-//! How far something is that takes a while.
+//! Shows the progress of slow commands: a progress bar on a terminal, and otherwise a line every two seconds.
 //!
-//! Callers: imports, operations, backups, snapshots, new members. Invariant: nothing is said in the first two seconds, and all
-//! of it goes to standard error: a bar that redraws itself on a terminal, else a line every two seconds.
+//! Invariant: progress goes only to standard error. By default, nothing is shown in the first two seconds.
 
 use std::time::Duration;
 
@@ -10,11 +9,11 @@ use tokio::time::Instant;
 use super::output::Output;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// How often a bar is drawn, and how often whoever follows something asks about it.
+/// How often the progress bar is redrawn, and how often commands poll for progress.
 pub(super) const STEP: Duration = Duration::from_millis(250);
 const CELLS: u64 = 24;
 
-/// See the module. The bar goes when this is dropped.
+/// A progress indicator on standard error. Dropping it erases the bar.
 pub(super) struct Progress<'a> {
     output: &'a Output,
     began: Instant,
@@ -31,14 +30,14 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Without the silence at first, for a user who asked to watch.
+    /// Creates a progress indicator without the initial delay, for `--watch`.
     pub(super) fn at_once(output: &'a Output) -> Self {
         let mut progress = Self::new(output);
         progress.next = progress.began;
         progress
     }
 
-    /// `share` is what is done and what there is in all; `None`: nobody knows, and the bar only moves.
+    /// Updates the display. `share` is (completed, total). If it is `None`, the bar only shows activity.
     pub(super) fn show(&mut self, share: Option<(u64, u64)>, text: &str) {
         let now = Instant::now();
         if now < self.next {
@@ -60,7 +59,7 @@ impl<'a> Progress<'a> {
         self.output.redraw(&format!("{bar} {text} ({seconds} s)"));
     }
 
-    /// Waits for `work`, and meanwhile shows what `look` finds.
+    /// Waits for `work`, and meanwhile shows the progress that `look` returns.
     pub(super) async fn during<T>(
         mut self,
         work: impl Future<Output = T>,

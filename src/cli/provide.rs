@@ -1,6 +1,5 @@
-//! `punctual provider`: runs the built-in providers, and tests those of others.
-//!
-//! Callers: `cli`. The work is that of `provider` and `conformance::provider`.
+//! Implements `punctual provider`, which runs the built-in provider adapters and tests third-party ones. The `provider`
+//! crate and `conformance::provider` do the work.
 
 use std::path::{Path, PathBuf};
 
@@ -50,7 +49,7 @@ async fn serve(config: &Path, connection: &Connection, output: &Output) -> Resul
     let (shutdown, drain) = worker::shutdown();
     let signals = super::worker::on_signals(shutdown.clone(), true, output.for_worker())?;
     let serving = providers.into_iter().map(|provider| async {
-        // A process that serves only some of its providers would look healthy.
+        // If one provider fails, stop them all. A process that served only some would wrongly look healthy.
         provider
             .serve(client.clone(), drain.clone())
             .await

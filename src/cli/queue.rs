@@ -1,4 +1,4 @@
-//! `punctual queue …`
+//! Implements `punctual queue`, which configures, inspects and pauses queues.
 
 use std::path::PathBuf;
 
@@ -275,7 +275,7 @@ fn backlog(b: &Backlog) -> String {
     )
 }
 
-/// The limit and the removals; empty if there are none.
+/// Describes a queue's dead letter limit, and how many dead letters were removed. The text is empty if neither applies.
 fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
     let limit = stats
         .max

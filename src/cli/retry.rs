@@ -1,4 +1,4 @@
-//! `punctual execution retry`: run again what failed, by name or all that match.
+//! Implements `punctual execution retry`, which reruns failed jobs, selected by id or by a filter.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! `punctual schedule …`
+//! Implements `punctual schedule`, which creates, inspects and controls schedules.
 
 mod chain;
 mod define;
@@ -148,7 +148,7 @@ pub(super) struct Trigger {
     reason: Option<String>,
 }
 
-/// Reads a word of the API's vocabulary for clap.
+/// Parses a value of one of the API's enums, for clap.
 pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_value(Value::from(text)).map_err(|e| e.to_string())
 }
@@ -248,7 +248,7 @@ async fn delete(
 async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let fetch = |size, cursor| {
         let filter = ListFilter {
-            // Programs copy schedules this way.
+            // Include payloads in JSON output, because scripts use it to copy schedules.
             full: output.is_json(),
             ..list.filter(size, cursor)
         };
@@ -337,7 +337,7 @@ fn show(schedule: &Schedule, output: &Output) {
     }
 }
 
-/// The settings of a policy that have a value.
+/// Formats the non-empty fields of a policy, such as `retry`, on one line.
 fn settings<T: serde::Serialize>(policy: Option<&T>) -> String {
     let policy = policy.and_then(|policy| serde_json::to_value(policy).ok());
     let Some(Value::Object(fields)) = policy else {

@@ -1,6 +1,5 @@
-//! `punctual serve`: runs a node.
-//!
-//! Callers: `cli`. Flags and file become a [`ServeConfig`]; everything after that is `node`'s.
+//! Implements `punctual serve`. It builds a [`ServeConfig`] from the flags and the configuration file, and passes it to
+//! the `node` crate.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -89,7 +88,7 @@ enum Log {
 }
 
 impl Settings {
-    /// Reads and checks all that a node goes by before it opens its data.
+    /// Reads and validates the node's whole configuration, without opening its data directory.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
         let overrides = self.overrides()?;
         let loaded = Loaded::read(self.config.as_deref(), &overrides)?;
@@ -190,7 +189,7 @@ fn announce(config: &ServeConfig, output: &Output) {
     }
 }
 
-/// What is allowed, and may not be meant.
+/// Returns warnings about settings that are valid but insecure.
 pub(super) fn warnings(config: &ServeConfig) -> Vec<&'static str> {
     let mut found = Vec::new();
     let is_plain = config.tls.certificate_file.is_none();

@@ -1,8 +1,8 @@
-//! `put` and `set` for queues, tenants, concurrency keys, throttles and circuit breakers.
+//! Implements `put` and `set` for queues, tenants, concurrency keys, throttles and circuit breakers.
 //!
-//! The API replaces these objects as a whole. `set` therefore reads the object, merges the changes in, and writes it back
-//! on the condition that its revision is still the one that was read. If another client wrote in between, it starts over,
-//! so neither change is lost.
+//! The API replaces these objects as a whole. `set` therefore reads the object, merges the changes in, and writes it
+//! back on the condition that its revision is still the one that was read. If another client wrote in between, it
+//! starts over, so neither change is lost.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -19,10 +19,11 @@ use punctual_client::{Answer, Call, Client, Error, Method};
 const READ_ONLY: &[&str] = &[
     "queue", "tenant", "key", "revision", "status", "paused", "leased", "parked", "ready",
 ];
-/// Each lost race means that another writer succeeded, so this many concurrent writers all get through.
+/// Maximum number of attempts after revision conflicts. Each conflict means that another writer succeeded, so this many
+/// concurrent writers can all succeed.
 const TRIES: u32 = 100;
 
-/// One write to one object.
+/// A request to change the settings of one object.
 pub(super) struct Write<'a> {
     /// The object's path in the API.
     pub(super) path: String,
@@ -40,7 +41,7 @@ impl Write<'_> {
         client: &Client,
         output: &Output,
     ) -> Result<Answer<T>, Failure> {
-        // JSON output is the response alone.
+        // JSON output shows only the response, so the old settings need not be read.
         if output.is_json() {
             let after = self.send(body, self.if_revision, client).await?;
             output.answer(&after, |_| {});
@@ -53,7 +54,7 @@ impl Write<'_> {
                 Err(error) if error.status() == Some(404) => None,
                 read => Some(read?),
             };
-            // The condition makes sure that the printed changes are exactly those of this write.
+            // Make the write conditional on the revision, so that the printed changes are exactly those of this write.
             let revision = match is_pinned {
                 true => self.if_revision,
                 false => before.as_ref().and_then(|read| read.revision.as_deref()),

@@ -1,4 +1,4 @@
-//! `punctual status`: what needs somebody.
+//! Implements `punctual status`, which shows the problems that need attention and a summary of the last hour.
 
 use super::exit::Code;
 use super::failure::Failure;
@@ -56,7 +56,7 @@ fn last_backup(backup: &BackupStatus) -> String {
     }
 }
 
-/// The command that says more.
+/// Returns the CLI command that shows more about a problem.
 fn way(concern: &Concern, own: &str) -> String {
     let words = match concern.object {
         ConcernObject::Cluster if concern.condition == "channel" => "channel get",

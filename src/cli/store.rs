@@ -1,4 +1,4 @@
-//! `punctual store …`: offline work on a node's data.
+//! Implements `punctual store`, which verifies the data directory of a stopped node.
 
 mod live;
 
@@ -20,11 +20,11 @@ use punctual_state::verify::{Problem, Report, verify};
 use punctual_store::StateStore;
 use punctual_store::log::{LogStatus, LogStore};
 
-/// Memory for a check: it reads everything once, so a large cache would not help.
+/// Block cache size for verification. Everything is read only once, so a large cache would not help.
 const CACHE_BYTES: usize = 64 << 20;
-/// Nothing is written.
+/// Memtable size. It is small, because verification writes nothing.
 const MEMTABLE_BYTES: usize = 8 << 20;
-/// Rows that are listed; more are counted.
+/// Maximum number of differing rows to list. Further rows are only counted.
 const DIFFERENCES_MAX: usize = 100;
 const TOO_FAR_APART: &str = "cannot compare the two data directories: the log entries between their states were purged, or exceed 256 MiB. Compare them \
     sooner after the first node has stopped";
@@ -94,7 +94,7 @@ fn compare_stopped(own: &Path, peer: &Path, report: &mut Report) -> Result<Optio
     )
 }
 
-/// Each row that differs is a problem.
+/// Compares this node's state with a peer's, and reports each differing row as a problem.
 fn compare_with(own: &Path, peer: Side<'_>, report: &mut Report) -> Result<Option<u64>, Fault> {
     let (store, log) = (open(own)?, RocksLog::open(own)?);
     compare(
@@ -117,7 +117,7 @@ fn compare_with(own: &Path, peer: Side<'_>, report: &mut Report) -> Result<Optio
 fn check(data_dir: &Path) -> Result<(Report, Option<LogStatus>), Fault> {
     let store = open(data_dir)?;
     let mut report = verify(store.snapshot().as_ref())?;
-    // A damaged log says nothing against the state beside it.
+    // Report a damaged Raft log as one problem and continue, because the stored state may still be valid.
     let log = survey(data_dir).unwrap_or_else(|fault| {
         report.problem_count += 1;
         report.problems.push(Problem {
@@ -129,12 +129,13 @@ fn check(data_dir: &Path) -> Result<(Report, Option<LogStatus>), Fault> {
     Ok((report, log))
 }
 
-/// What the log holds beyond the state. The state has no log of its own: after a crash it is a prefix.
+/// The Raft log entries that the stored state does not include yet. The state has no write-ahead log, so it can lag
+/// behind after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replay {
-    /// The first and last entry that are not in the state.
+    /// The indexes of the first and last unapplied entries.
     entries: Option<(u64, u64)>,
-    /// Entries between the state and the log are in neither.
+    /// Whether some entries were purged from the log although the state does not include them.
     has_gap: bool,
 }
 
@@ -241,7 +242,7 @@ mod tests {
         assert_eq!(of(Some(10), Some(36), Some(30)), (6, false));
         // The state may be ahead of what the log kept.
         assert_eq!(of(Some(10), Some(36), Some(40)), (0, false));
-        // A received image: everything before it is purged, nothing follows.
+        // After a snapshot is installed, all earlier entries are purged, and no later ones exist.
         assert_eq!(of(Some(36), Some(36), Some(36)), (0, false));
         assert_eq!(of(Some(20), Some(36), Some(10)), (26, true));
         assert_eq!(Replay::of(None, None), Replay::default());

@@ -1,4 +1,4 @@
-//! `punctual tenant …`
+//! Implements `punctual tenant`, which configures, pauses and deletes tenants.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The command line from words to output, against an HTTP server in a few lines.
+//! Tests the CLI from arguments to output, against a minimal scripted HTTP server.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -18,7 +18,7 @@ mod http_call;
 mod import;
 mod reference;
 
-/// A server that answers each request with the next of `answers` and keeps what it was sent.
+/// An HTTP server that sends scripted responses in order, and records the requests.
 struct Server {
     url: String,
     seen: Arc<Mutex<Vec<String>>>,
@@ -68,7 +68,7 @@ fn read_request(stream: &mut impl Read) -> String {
     }
 }
 
-/// The answer to a look for a schedule that is not there.
+/// The response for a schedule that does not exist.
 const ABSENT: (u16, &str) = (
     404,
     r#"{"status":404,"code":"schedule_not_found","detail":"no"}"#,
@@ -94,12 +94,12 @@ impl Server {
     }
 }
 
-/// Runs words against a server: exit code, standard output, standard error.
+/// Runs the CLI with the arguments `words`. Returns the exit code, standard output and standard error.
 fn punctual(server: &str, words: &[&str]) -> (u8, String, String) {
     let mut all = vec!["punctual"];
     all.extend(words);
     all.extend(["--server", server, "--timeout", "2s"]);
-    // What follows `--` belongs to a command.
+    // If `words` contains `--`, the options added above become part of the command that follows it.
     let arguments = match Arguments::try_parse_from(&all) {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -213,7 +213,7 @@ fn payloads_and_files_are_sent_as_they_are() {
         let sent = server.text(0);
         assert!(sent.contains(&format!("\"payload\":{PAYLOAD}")), "{sent}");
     }
-    // What is there twice is the server's to refuse, also beside a flag.
+    // Duplicate keys are left for the server to reject, even if a flag sets the same field.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("s.json");
     let text = format!(
@@ -261,13 +261,13 @@ fn a_replaced_schedule_shows_each_field_that_changed() {
         ];
         assert_eq!(out.lines().collect::<Vec<_>>(), lines);
     }
-    // Somebody else wrote between the look and the write: what was replaced is not what was seen.
+    // Another client wrote between the read and the write, so the changes cannot be shown.
     let later = after.replace(r#""generation":5"#, r#""generation":6"#);
     let server = serve(&[(200, BEFORE), (200, &later)]);
     let (code, out, err) = punctual(&server.url, &words);
     assert_eq!((code, out.as_str()), (0, "updated s\n"));
     assert!(err.contains("another client changed the schedule"), "{err}");
-    // Programs get the answer alone.
+    // With JSON output, only the response is printed.
     let server = serve(&[(200, after)]);
     let (_, out, _) = punctual(&server.url, &[&words[..], &["-o", "json"]].concat());
     assert_eq!(out.trim_end(), after);

@@ -1,4 +1,4 @@
-//! `punctual throttle …`
+//! Implements `punctual throttle`, which sets and removes temporary extra limits on jobs.
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 

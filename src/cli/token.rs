@@ -1,4 +1,4 @@
-//! `punctual token …`
+//! Implements `punctual token`, which creates, lists, rotates and revokes API tokens.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     Ok(Code::Ok)
 }
 
-/// The secret alone goes to standard output, so that it can go into a file.
+/// Prints a new token. Only the secret goes to standard output, so that it can be redirected to a file.
 fn tell(answer: &Answer<NewToken>, output: &Output) {
     output.answer(answer, |new| {
         output.note(&format!(

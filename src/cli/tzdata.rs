@@ -1,4 +1,4 @@
-//! `punctual tzdata …`
+//! Implements `punctual tzdata`, which shows and updates the cluster's time zone data.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use punctual_calendar::ZoneData;
 use punctual_client::Client;
 use punctual_wire::{PutTzdata, limits};
 
-/// What lies beside the zones: copies, zones that count leap seconds, and the machine's own.
+/// Entries of a zoneinfo directory to skip: duplicates, zones with leap seconds, and the machine's local zone.
 const NO_ZONES: [&str; 4] = ["posix", "right", "posixrules", "localtime"];
 
 /// Verbs of `tzdata`.

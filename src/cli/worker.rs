@@ -1,6 +1,6 @@
-//! `punctual worker`: runs a command, or makes an HTTP call, for every execution.
+//! Implements `punctual worker run`, which runs a command or sends an HTTP request for each job.
 //!
-//! Callers: `cli`. The loop, the processes and the calls are `worker`'s; here are flags, signals and lines for people.
+//! This module handles flags, signals and output. The client library's `worker` module does the rest.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ pub(super) struct Run {
     command: Vec<String>,
 }
 
-/// A mistake shows now, not when the first mail is lost.
+/// Checks at startup that the mail program exists, so that a typo is found before any mail is lost.
 fn mail_program(text: &str) -> Result<String, &'static str> {
     let program = PathBuf::from(text.split_whitespace().next().unwrap_or_default());
     let is_there = program.is_absolute() && program.is_file();
@@ -130,7 +130,8 @@ fn mail_program(text: &str) -> Result<String, &'static str> {
         .ok_or("give the absolute path of an existing program, such as /usr/sbin/sendmail")
 }
 
-/// This program again. Linux's link leads to it also after an upgrade has replaced its file.
+/// Returns the command that runs this binary's `exec-as`. On Linux, `/proc/self/exe` still works after an upgrade has
+/// replaced the file.
 fn switch_with() -> Vec<String> {
     let program = if cfg!(target_os = "linux") {
         Ok("/proc/self/exe".into())
@@ -173,7 +174,7 @@ impl Run {
         settings.kinds = (!self.kinds.is_empty()).then(|| self.kinds.clone());
         settings.labels = self.labels.iter().cloned().collect();
         settings.drain_timeout = self.drain_timeout;
-        // A child gets this long between TERM and KILL when its lease ends; the loop keeps it below a fifth of that.
+        // Time between SIGTERM and SIGKILL when a job's lease ends. The worker also caps it at a fifth of the lease.
         settings.stop_grace = self.kill_after.min(Duration::from_secs(5));
         if let Some(id) = &self.worker_id {
             settings.worker_id.clone_from(id);
@@ -194,12 +195,12 @@ impl Run {
 
     fn calls(&self, connection: &Connection, watch: Watch) -> Result<Calls, Failure> {
         let mut handler = HttpHandler::new(http::Settings {
-            // A host that hangs leaves a quarter to the others.
+            // Even if one host hangs, a quarter of the slots stay free for other hosts.
             per_host: self.slots - self.slots / 4,
             allowed: self.allowed.clone(),
             public_only: self.public_only,
             secrets: self.secrets.clone(),
-            // The cluster's own authority must not make public targets untrusted.
+            // Trust the system's CAs too, so that `--ca-file` does not break requests to public hosts.
             authorities: connection.authorities()?.map(Authorities::and_system),
         })?;
         if let Some(proxy) = &self.proxy {
@@ -227,7 +228,7 @@ pub(super) async fn run(
             .map_err(|why| Failure::usage(format!("--users: {why}")))?;
         settings.labels.entry(USER_LABEL.into()).or_insert(users);
     }
-    // It outlives this call in the handler, so it has an output of its own.
+    // The handler owns the reporter, so the reporter needs its own output handle.
     let watch = Watch {
         output: output.for_worker(),
         quiet: args.quiet,
@@ -281,7 +282,7 @@ fn as_json(s: &Summary) -> serde_json::Value {
     })
 }
 
-/// First signal drains, second stops.
+/// Handles SIGTERM and SIGINT. The first signal drains the worker, and the second stops its jobs.
 #[allow(
     clippy::disallowed_methods,
     reason = "a worker runs on its own tokio, outside the simulation"
@@ -315,7 +316,7 @@ pub(super) fn on_signals(
     }))
 }
 
-/// Makes calls, and says what became of each.
+/// Runs HTTP jobs, and prints the outcome of each.
 struct Calls {
     handler: HttpHandler,
     watch: Watch,

@@ -1,4 +1,4 @@
-//! `punctual worker …`
+//! Implements the subcommands of `punctual worker`, which run, test, list, drain and remove workers.
 
 use clap::{Args, Subcommand};
 
@@ -88,7 +88,7 @@ pub(super) async fn run(
     Ok(Code::Ok)
 }
 
-/// Kinds that a worker takes, and the labels that it shows.
+/// Formats the job kinds that a worker accepts, and its labels.
 fn takes(w: &Worker) -> String {
     let kinds = w.kinds.as_ref();
     let kinds = kinds.map_or_else(|| "all kinds".to_owned(), |kinds| kinds.join(","));

@@ -1,6 +1,6 @@
-//! `punctual audit verify` and `export`.
+//! Implements `punctual audit verify` and `punctual audit export`.
 //!
-//! Invariant: every hash is computed again here, so a node and a file are judged alike and neither is believed.
+//! Invariant: verification recomputes every hash locally, so it trusts neither a node nor an exported file.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -29,21 +29,22 @@ pub(crate) struct Verify {
     expect: Option<String>,
 }
 
-/// What one copy of the log came to.
+/// The result of verifying one copy of the audit log.
 #[derive(Default, Serialize)]
 struct Report {
     source: String,
     links: u64,
     records: usize,
-    /// Records that are older than the chain.
+    /// Number of records that are older than the hash chain.
     unchained: usize,
     head: Option<String>,
-    /// The first [`PROBLEMS_MAX`].
+    /// The problems found, up to [`PROBLEMS_MAX`].
     problems: Vec<String>,
-    /// Not met yet.
+    /// The hash from `--expect`, until it is found in the chain.
     #[serde(skip)]
     expected: Option<String>,
-    /// Log index from which on every record is in a link, and the latest of one that is not.
+    /// The log index from which every record must be in the hash chain. `last_unchained` is the highest index of a
+    /// record outside it.
     #[serde(skip)]
     chained_from: Option<u64>,
     #[serde(skip)]
@@ -107,7 +108,7 @@ impl Report {
         Ok(())
     }
 
-    /// Prints it; whether the copy is intact.
+    /// Prints the report, and returns whether this copy of the audit log is intact.
     fn finish(mut self, output: &Output) -> bool {
         if let Some((index, _)) = self
             .last_unchained

@@ -1,4 +1,4 @@
-//! `punctual batch add`: one job from flags, or one for each line of a file.
+//! Implements `punctual batch add`, which adds one job from flags, or one job for each line of a file.
 //!
 //! Invariant: nothing is sent unless every line is valid JSON, and a run that stops early says how far it got.
 
@@ -18,7 +18,7 @@ use punctual_wire::Json;
 use punctual_wire::v1::SubmitResult;
 
 const REQUEST_ITEMS: usize = 1_000;
-/// Far below the limit of a request body.
+/// Size at which a request is full. It is far below the server's limit for a request body.
 const REQUEST_BYTES: usize = 2 << 20;
 const REJECTIONS_SHOWN: usize = 20;
 
@@ -46,7 +46,7 @@ pub(crate) struct Add {
     job: JobArgs,
 }
 
-/// What became of the jobs so far.
+/// Counts the jobs that were added, already existed or were rejected.
 #[derive(Default, Serialize)]
 struct Tally {
     added: usize,
@@ -62,7 +62,7 @@ struct Rejection {
     detail: String,
 }
 
-/// The number of a job's line, if it comes from a file, and the job.
+/// A job, with its line number if it comes from a file.
 type Item = (Option<usize>, Json);
 
 pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Code, Failure> {
@@ -115,7 +115,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
     })
 }
 
-/// Replaces positions in the request, which starts with the first of `items`, by line numbers.
+/// Replaces the item indexes in an error with line numbers. The failed request started at the first of `items`.
 fn with_lines(mut error: Error, items: &[Item]) -> Error {
     let locate = |pointer: &str| {
         let (index, field) = pointer.strip_prefix("/items/")?.split_once('/')?;
@@ -140,7 +140,7 @@ fn to_json(job: &Body) -> Result<Json, Failure> {
     Json::from_value(job).map_err(|why| Failure::other(format!("cannot encode the job: {why}")))
 }
 
-/// A job for each line that is not blank. A line is a payload if `are_payloads`, and otherwise a job.
+/// Builds a job from each non-blank line. A line holds only the payload if `are_payloads`, and otherwise a whole job.
 fn from_lines(
     file: &str,
     text: &str,
@@ -172,7 +172,7 @@ fn from_lines(
         .collect()
 }
 
-/// The first items, as many as fit into a request, and at least one.
+/// Returns as many leading items as fit into one request, but at least one.
 fn next_request(items: &[Item]) -> Vec<&Json> {
     let mut bytes = 0;
     let jobs = items.iter().take(REQUEST_ITEMS).map(|(_, job)| job);

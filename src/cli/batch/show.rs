@@ -1,4 +1,4 @@
-//! Batches and their members as text, and the progress bar of `--watch`.
+//! Prints batches and their members, and shows the progress bar for `--watch`.
 
 use super::List;
 use crate::exit::Code;
@@ -14,7 +14,7 @@ const fn finished(counts: &BatchCounts) -> u64 {
     counts.total.saturating_sub(counts.open + counts.pending)
 }
 
-/// Such as "7 of 10 finished: 6 succeeded, 1 failed".
+/// Summarises a batch's progress, such as "7 of 10 finished: 6 succeeded, 1 failed".
 pub(super) fn progress(counts: &BatchCounts) -> String {
     let outcomes = [
         (counts.succeeded, "succeeded"),
@@ -74,7 +74,8 @@ fn follow_up(follow_up: &BatchFollowUp) -> (&'static str, String) {
     }
 }
 
-/// Shows a progress bar until the batch ends. It outlasts an unavailable cluster, as `--watch` does elsewhere.
+/// Shows a progress bar until the batch ends. Like other uses of `--watch`, it keeps trying while the cluster is
+/// unavailable.
 pub(super) async fn watch(
     mut answer: Answer<Batch>,
     client: &Client,

@@ -1,20 +1,21 @@
-//! The cases as data: what the worker does, and what it is answered. `strict` has those that only warn by default.
+//! Defines the worker conformance cases as data: the requests to expect, and the responses to send. `strict` has the
+//! cases that only warn by default.
 //!
-//! Callers: `conformance`, which plays them. Invariant: a case is a list of steps and nothing else; what a worker must keep in
-//! every case stands in `play`.
+//! Invariant: a case is only a list of steps. Rules that apply to every case are checked in `runner`.
 
 use std::fmt;
 
-/// Length of most leases, whatever the worker asks for: long enough for a busy machine, short enough to wait for.
+/// The default lease length in tests, whatever the worker asks for. It is long enough for a busy machine, and short
+/// enough to wait for.
 const LEASE_MS: u64 = 3_000;
-/// Of one that must be over in time: what a worker has in reserve is a part of it.
+/// A longer lease for cases that check timing, because a worker's safety margin is a fraction of the lease length.
 pub(super) const LONG_MS: u64 = 9_000;
 
-/// A call of the protocol. A claim that carries reports is both.
+/// A kind of request that a case can expect from the worker. A claim that includes reports counts as both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
     Claim,
-    /// A claim with the request id of the one that had no answer.
+    /// A retried claim, with the same request id as the one that got no response.
     SameClaim,
     Renewal,
     /// A renewal of a running job that carries the progress from the job's payload.
@@ -24,7 +25,7 @@ pub(super) enum Call {
     Release,
     /// A report of any kind.
     Report,
-    /// Any report, or a claim: the job no longer runs.
+    /// Any report or claim. Either shows that the job has stopped running.
     Freed,
     SignOff,
 }
@@ -46,46 +47,46 @@ impl fmt::Display for Call {
     }
 }
 
-/// What a call is answered.
+/// How the test server responds to a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Reply {
-    /// As a healthy server does; claims get nothing.
+    /// Responds like a healthy server with no jobs to grant.
     Usual,
-    /// The job, or as many of its copies as the claim asks for.
+    /// Grants the job, or as many of its copies as the claim asks for.
     Grant(Job),
-    /// The job's copies if the claim asks for that many, and otherwise one instant job.
+    /// Grants all copies of the job if the claim asks for that many. Otherwise grants one job that finishes at once.
     GrantAhead(Job),
-    /// One job, after the claim has waited for half a lease.
+    /// Grants one job after delaying the claim for half a lease.
     GrantLate(Job),
-    /// One job, in an answer that is lost.
+    /// Grants one job, but drops the response.
     GrantLost(Job),
-    /// The lease is over.
+    /// Reports that the lease has ended.
     LeaseLost,
-    /// Somebody wants the job to stop.
+    /// Reports that the job's cancellation was requested.
     Cancel,
-    /// An operator drains this worker.
+    /// Tells the worker to drain.
     Drain,
-    /// This status, with `Retry-After: 1`.
+    /// Responds with this HTTP status and `Retry-After: 1`.
     Busy(u16),
-    /// The connection ends without an answer, and nothing was done.
+    /// Closes the connection without processing the request or responding.
     HangUp,
-    /// A proxy redirects to its login page, and nothing was done.
+    /// Imitates a proxy that redirects to its login page. The request is not processed.
     Redirect,
-    /// A proxy responds 200 with JSON of its own, and nothing was done.
+    /// Imitates a proxy that responds 200 with its own JSON. The request is not processed.
     Foreign,
-    /// A proxy responds with this status and its own error page, and nothing was done.
+    /// Imitates a proxy that responds with this status and its own error page. The request is not processed.
     Page(u16),
     /// 422: the request is invalid, and repeating it cannot help.
     Invalid,
 }
 
-/// What the worker is given to do.
+/// A job that a test case gives to the worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Job {
     pub work_ms: u64,
     pub fail: bool,
     pub lease_ms: u64,
-    /// When its time limit ends it.
+    /// The attempt's time limit, if it has one.
     pub limit_ms: Option<u64>,
     /// The length of the text that the handler sets as its progress; 0: none.
     pub progress_bytes: usize,
@@ -109,10 +110,10 @@ pub(super) const fn job(work_ms: u64) -> Job {
     }
 }
 
-/// Far longer than any case waits.
+/// A job that runs far longer than any test case.
 pub(super) const ENDLESS: Job = job(600_000);
 
-/// What a worker finds in its environment when it starts.
+/// A setting that a case passes to the worker through its environment.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Setting {
     Slots(usize),
@@ -123,22 +124,23 @@ pub(super) enum Setting {
     HealthCheck,
 }
 
-/// One thing that happens.
+/// One action or expectation in a test case.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// Applies from the worker's start.
+    /// Starts the worker with this setting.
     Given(Setting),
-    /// The next call of this kind comes within so many milliseconds, and is answered so. Others get the usual answer.
+    /// Expects this kind of request within the given milliseconds, and sends this reply. Other requests get the usual
+    /// response.
     On(Call, u64, Reply),
-    /// No call of this kind comes for so many milliseconds; a worker that has ended makes none.
+    /// Expects no request of this kind for the given milliseconds. A worker that has exited passes.
     Silence(Call, u64),
-    /// From now on every renewal is answered so.
+    /// Sends this reply to every renewal from now on.
     Renewals(Reply),
     /// The first value that the worker sends in this field of a lease is invalid. Every request with that value gets 422.
     Rejects(&'static str),
-    /// The node that was asked last is gone.
+    /// The node that received the latest request stops responding.
     NodeDies,
-    /// Whether all requests from now on get no response.
+    /// Starts (`true`) or ends an outage, during which no request gets a response.
     Outage(bool),
     /// The token stops being valid. The token file gets the new one after two requests were rejected.
     RotateToken,
@@ -167,17 +169,17 @@ pub(super) struct Case {
     pub steps: &'static [Step],
 }
 
-/// The first claim, which a worker may need some time for.
+/// Expects the first claim, with a long timeout because the worker must start up.
 pub(super) const fn first(reply: Reply) -> Step {
     On(Claim, 20_000, reply)
 }
 
-/// A call that should come soon.
+/// Expects a request within a few seconds.
 pub(super) const fn soon(call: Call, reply: Reply) -> Step {
     On(call, 6_000, reply)
 }
 
-/// Workers of every release pass these, so the list cannot grow.
+/// The required cases. Workers of every release must pass them, so new cases go into `strict` instead.
 pub(super) const CASES: &[Case] = &[
     Case {
         name: "success",
@@ -345,7 +347,8 @@ pub(super) const CASES: &[Case] = &[
         expected: "After SIGTERM, the worker stops claiming, finishes and reports its job, deregisters and exits.",
         steps: &[
             first(Grant(job(LEASE_MS))),
-            // Then it runs: a worker that is told before gives it back.
+            // Wait for a renewal, which proves that the job has started. An earlier SIGTERM could make the worker
+            // release it.
             soon(Renewal, Usual),
             Terminate,
             soon(Completion, Usual),

@@ -1,6 +1,5 @@
-//! What a case puts into the worker's environment: slots, a token that can be rotated, and the address of its health check.
-//!
-//! Callers: `conformance::play`.
+//! Sets up the worker's environment for a conformance case: its slots, a token that can be rotated, and the address of
+//! its health check.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -11,13 +10,13 @@ use tempfile::TempDir;
 use super::cases::{Case, Setting, Step};
 use punctual_client::{HttpTransport, Method, Request, Transport as _};
 
-/// A mounted secret changes some time after its token did. This many requests are rejected meanwhile.
+/// Number of requests to reject before updating the token file. This imitates the delay of a mounted secret.
 const REJECTIONS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct Environment {
     pub variables: Vec<(&'static str, String)>,
-    /// `None`: the server requires no token.
+    /// The token that the test server requires, if any.
     token: Option<Token>,
     health: Option<SocketAddr>,
 }
@@ -37,7 +36,7 @@ impl Token {
         self.directory.path().join("token").display().to_string()
     }
 
-    /// Renames, so that the worker never reads half a file.
+    /// Writes the token file with an atomic rename, so that the worker never reads half a file.
     fn save(&self) -> io::Result<()> {
         let new = self.directory.path().join("new");
         std::fs::write(&new, self.text())?;

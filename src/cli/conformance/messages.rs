@@ -1,6 +1,4 @@
-//! What a worker's requests say, and the answers that it gets.
-//!
-//! Callers: `conformance::play`.
+//! Parses the requests of a worker under test, and builds the test server's responses.
 
 use std::time::Duration;
 
@@ -18,7 +16,7 @@ pub(super) fn items<'r>(request: &'r Request, field: &str) -> Vec<&'r Value> {
     list.into_iter().flatten().collect()
 }
 
-/// The reports of a request, whichever call carries them, with what each says.
+/// Returns each outcome report in a request with its action, for any endpoint that accepts reports.
 pub(super) fn reports(request: &Request) -> Vec<(String, &Value)> {
     let (field, action) = match request.path.rsplit_once("leases:") {
         Some((_, "claim")) => ("reports", None),
@@ -45,7 +43,7 @@ pub(super) fn reports(request: &Request) -> Vec<(String, &Value)> {
         .collect()
 }
 
-/// The number of the job that an item names, if it names it by all three.
+/// Returns the number of the test job that an item refers to, if its execution id, attempt and fencing token all match.
 pub(super) fn number_of(item: &Value) -> Option<usize> {
     let id = item.get("execution_id")?.as_str()?;
     let number: usize = id.strip_prefix("job-")?.parse().ok()?;
@@ -57,12 +55,13 @@ pub(super) const fn token(number: usize) -> usize {
     1_000 + number
 }
 
-/// What the job's handler must set as its progress.
+/// The progress value that the job's handler must set.
 pub(super) fn progress(job: &Job) -> Option<Value> {
     (job.progress_bytes > 0).then(|| "p".repeat(job.progress_bytes).into())
 }
 
-/// Optional fields are left out, so that a handler written for an earlier release can read the payload.
+/// Builds a test job's payload. Unused optional fields are omitted, so that handlers written for an earlier release can
+/// parse it.
 pub(super) fn payload(job: &Job) -> Value {
     let fields = [
         ("work_ms", Some(job.work_ms.into())),

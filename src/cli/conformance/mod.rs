@@ -1,7 +1,9 @@
-//! `punctual worker test`: plays the hard cases of the lease protocol against a worker program of somebody's own.
+//! Implements `punctual worker test`, which checks a user's worker program against the difficult cases of the lease
+//! protocol.
 //!
-//! Callers: `cli::worker`. Each case has a worker process and two nodes for itself. `cases` is the table, `server` takes requests,
-//! `play` answers them. Nothing of the real server is in it: what is tested is what docs/reference/workers.md tells workers to do.
+//! Each case gets its own worker process and two fake nodes. `cases` lists the cases, `server` receives requests, and
+//! `runner` responds to them. No real server code is used: the cases test what docs/reference/workers.md requires of
+//! workers.
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
@@ -22,7 +24,7 @@ pub(super) mod provider;
 mod server;
 mod strict;
 
-/// Cases at a time: they wait more than they work.
+/// Number of cases that run concurrently. They spend most of their time waiting.
 const AT_A_TIME: usize = 4;
 
 /// What `worker test` is given.

@@ -1,7 +1,9 @@
-//! Plays one case: answers the worker's calls, and says what it did otherwise than expected.
+//! Runs one conformance case: responds to the worker's requests, and reports any unexpected behaviour.
 //!
-//! Callers: `conformance`. Invariants, in every case: a lease ends when it was not renewed for its length, a report on one that is
-//! over counts for nothing, a request id is used again only for a claim that had no answer, and nobody claims while draining.
+//! Invariants, in every case:
+//! 1. A lease expires unless it is renewed in time, and a report on an expired lease is ignored.
+//! 2. A worker may reuse a request id only for a claim that got no response.
+//! 3. A draining worker must not claim jobs.
 
 use std::collections::BTreeSet;
 use std::process::{ExitStatus, Stdio};
@@ -24,18 +26,19 @@ use super::server::{self, Answer, Request};
 use super::strict::INSTANT;
 use punctual_base::time::{Millis, Timestamp};
 
-/// How long a claim waits for work that does not come; shorter than a worker asks for, so that cases are quick.
+/// Long-poll time of a claim that gets no job. It is shorter than workers ask for, to keep the cases quick.
 const POLL: Duration = Duration::from_millis(200);
-/// A claim that was on its way when the worker was told to drain still counts as one from before.
+/// Grace period for a claim that was already in flight when the worker was told to drain.
 const UNDER_WAY: Duration = Duration::from_millis(500);
 /// A worker that does not prefetch after this many instant jobs is taken not to prefetch at all.
 const WARM_UP_JOBS: usize = 40;
-/// How long the claims for those jobs take. Prefetching pays only if claims are slower than jobs.
+/// Latency of the claims for warm-up jobs. Workers prefetch only if claims are slower than jobs.
 const WARM_UP_CLAIM: Duration = Duration::from_millis(10);
-/// The cluster's clock when a case begins. It is not the worker's: whoever compares the two finds out.
+/// The fake cluster's time at the start of a case. It differs from the real time, to catch workers that compare it with
+/// their own clock.
 const EPOCH_MS: i64 = 1_900_000_000_000;
 
-/// A job that was granted.
+/// A job that was granted to the worker, with the state of its lease.
 struct Granted {
     job: Job,
     until: Instant,
@@ -45,12 +48,12 @@ struct Granted {
     has_failed: bool,
 }
 
-/// A case that is under way.
+/// The state of a running test case.
 struct Play {
     requests: mpsc::Receiver<Request>,
     began: Instant,
     granted: Vec<Granted>,
-    /// Request id of the claim whose answer was lost, and its job.
+    /// The request id of the claim whose response was dropped, and the number of its job.
     lost_claim: Option<(String, usize)>,
     answered: BTreeSet<String>,
     renewals: Reply,
@@ -63,17 +66,17 @@ struct Play {
     draining_since: Option<Instant>,
 }
 
-/// What ended a wait.
+/// The event that ended a wait for the worker.
 enum Seen {
-    /// The call that was wanted.
+    /// The expected request arrived.
     Call,
-    /// The end of the worker's process.
+    /// The worker process exited.
     End(ExitStatus),
-    /// The end of the time.
+    /// The wait timed out.
     Nothing,
 }
 
-/// Starts the worker, and plays the case to its end.
+/// Starts the worker, and runs all steps of the case.
 pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> Result<(), String> {
     let mut tasks = JoinSet::new();
     let (sender, requests) = mpsc::channel(64);
@@ -112,7 +115,7 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
         }
     }
     if let Some(group) = group {
-        // It may be gone already, with all that it had started.
+        // Ignore errors, because the worker and its children may already have exited.
         let _gone = killpg(Pid::from_raw(group), Signal::SIGKILL);
     }
     result
@@ -278,7 +281,8 @@ impl Play {
         }
     }
 
-    /// Answers until the wanted call has come, the time is over or the worker has ended. An error: it broke a rule.
+    /// Serves requests until the expected one arrives, the time runs out or the worker exits. Returns an error if the
+    /// worker violates the protocol.
     async fn until(
         &mut self,
         limit: Instant,
@@ -295,7 +299,7 @@ impl Play {
                 () = sleep_until(limit) => return Ok(Seen::Nothing),
             };
             if self.is_down || self.dead == Some(request.node) {
-                // Nobody waits for an answer that does not come.
+                // Sending fails only if the worker has already disconnected.
                 let _gone = request.answer.send(Answer::HangUp);
                 continue;
             }
@@ -335,7 +339,7 @@ impl Play {
         values.any(|value| rejected.get_or_insert_with(|| value.clone()) == value)
     }
 
-    /// What a request is; a report on a lease that is over is nothing.
+    /// Returns all the kinds that a request counts as. Reports on ended leases do not count.
     fn calls(&self, request: &Request) -> Vec<Call> {
         let mut calls = Vec::new();
         for (action, item) in reports(request) {
@@ -420,7 +424,7 @@ impl Play {
         Ok(done(after, body))
     }
 
-    /// Leases for a claim, and how long it waits for them.
+    /// Returns the leases for a claim, and how long to delay the response.
     fn grant(&mut self, request: &Request, reply: Reply) -> Result<(Vec<Value>, Duration), String> {
         let id = request_id(request).unwrap_or_default().to_owned();
         if !id.is_empty() && self.answered.contains(&id) {
@@ -501,7 +505,7 @@ impl Play {
         reported.collect()
     }
 
-    /// What the cluster's clock shows after so long.
+    /// Returns the fake cluster's current time plus `after`.
     fn clock(&self, after: Duration) -> String {
         let ms = Millis::from(self.began.elapsed() + after).0;
         Timestamp::from_millis(EPOCH_MS.saturating_add_unsigned(ms)).to_string()

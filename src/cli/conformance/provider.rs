@@ -1,6 +1,8 @@
-//! `punctual provider test`: leads one job through its life at somebody's provider, with repeated and late calls.
+//! Implements `punctual provider test`, which checks a user's provider adapter. It creates, edits and deletes one job,
+//! including repeated and late writes.
 //!
-//! Callers: `cli::provide`. It plays the server, and judges by what the worker observes afterwards. The cases build on each other.
+//! The test acts as the server, and checks the state that the adapter reports after each step. Each case depends on the
+//! previous ones.
 
 use std::time::Duration;
 
@@ -48,7 +50,7 @@ enum State {
     Disabled,
 }
 
-/// What the server asks for. The numbers are fences.
+/// The action that a test case requests from the provider. The numbers are fencing tokens.
 #[derive(Clone, Copy)]
 enum Ask {
     Observe,
@@ -81,7 +83,7 @@ struct Play<'a> {
     requests: mpsc::Receiver<Request>,
     id: String,
     lease: Lease,
-    /// What the provider should hold.
+    /// The state that the job should now have at the provider.
     state: State,
     fence: u64,
 }
@@ -128,7 +130,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
 }
 
 fn reply(request: Request, answer: Answer) {
-    // A worker that has hung up fails the next wait.
+    // Ignore errors. If the worker has disconnected, the next wait fails.
     let _gone = request.answer.send(answer);
 }
 
@@ -152,7 +154,7 @@ impl Play<'_> {
         json!({"name": self.name(), "spec": spec, "enabled": enabled, "owner": OWNER, "fence": fence})
     }
 
-    /// The next request whose path ends so. Other claims and renewals are answered meanwhile.
+    /// Waits for the next request whose path ends with `ending`, and responds to other claims and renewals meanwhile.
     async fn next(&mut self, ending: &str) -> Result<Request, String> {
         while let Some(request) = self.requests.recv().await {
             if let Some((action, _)) = reports(&request).first() {
@@ -207,7 +209,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The next report, if it has the form `T` and shows the job as it should be.
+    /// Waits for the next report, and checks that it parses as `T` and shows the job in the expected state.
     async fn report<T: serde::de::DeserializeOwned>(
         &mut self,
         of: &str,

@@ -1,6 +1,5 @@
-//! A node on loopback that answers nothing by itself: every request goes to whoever plays the case.
-//!
-//! Callers: `conformance::play`.
+//! Runs a fake node on the loopback interface. It passes every request to the running test case, which decides the
+//! response.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// One request, as the worker sent it.
 pub(super) struct Request {
-    /// Which node got it.
+    /// Index of the fake node that received the request.
     pub node: usize,
     pub method: Method,
     pub path: String,
@@ -24,7 +23,7 @@ pub(super) struct Request {
     pub answer: oneshot::Sender<Answer>,
 }
 
-/// What the worker gets.
+/// The response that a fake node sends to the worker.
 pub(super) enum Answer {
     Json {
         after: Duration,
@@ -44,7 +43,7 @@ struct Node {
     requests: mpsc::Sender<Request>,
 }
 
-/// Serves until dropped by the runtime; gives the URL.
+/// Starts a fake node in `tasks`, and returns its URL. The node runs until `tasks` is dropped.
 pub(super) async fn serve(
     number: usize,
     requests: mpsc::Sender<Request>,
@@ -56,7 +55,7 @@ pub(super) async fn serve(
         .fallback(pass_on)
         .with_state(Node { number, requests });
     tasks.spawn(async move {
-        // It ends with the case.
+        // The server task is aborted when the test case ends.
         let _ended = axum::serve(listener, app).await;
     });
     Ok(url)
@@ -81,7 +80,7 @@ async fn pass_on(
         body: serde_json::from_slice(&body).unwrap_or_default(),
         answer,
     };
-    // If nobody plays any more, there is no answer either.
+    // If the test case has ended, sending fails, and the worker gets no response.
     let _sent = node.requests.send(request).await;
     let (after, status, body) = match answered.await {
         Ok(Answer::Json {
@@ -114,7 +113,7 @@ async fn pass_on(
     response
 }
 
-/// An answer that breaks off before its first byte: the HTTP library then closes the connection.
+/// Builds a response whose body fails at once, which makes the HTTP library close the connection.
 fn broken() -> Response {
     let cut = stream::iter([Err::<Bytes, _>(std::io::Error::other("cut"))]);
     Response::new(Body::from_stream(cut))

@@ -1,6 +1,5 @@
-//! The cases that only warn without `--strict`, because workers written for an earlier release may fail them.
-//!
-//! Callers: `conformance`. New cases go here.
+//! Defines the conformance cases that only warn without `--strict`, because workers written for an earlier release may
+//! fail them. Add new cases here.
 
 use super::cases::Call::{Claim, Completion, Failure, Progress, Release, Renewal, Report};
 use super::cases::Reply::{Cancel, Foreign, Grant, Page, Redirect, Usual};
@@ -10,7 +9,7 @@ use super::cases::Step::{
 };
 use super::cases::{Case, ENDLESS, Job, LONG_MS, first, job, soon};
 
-/// Its lease is so long that no regular renewal falls within a case.
+/// A job that finishes at once. Its lease is so long that no regular renewal happens during a case.
 pub(super) const INSTANT: Job = Job {
     lease_ms: 60_000,
     ..job(0)
@@ -19,7 +18,7 @@ const WITH_PROGRESS: Job = Job {
     progress_bytes: 8,
     ..INSTANT
 };
-/// Its lease leaves time to retry a renewal.
+/// An endless job whose lease is long enough to retry a renewal.
 const PATIENT: Job = Job {
     lease_ms: LONG_MS,
     ..ENDLESS
@@ -31,7 +30,7 @@ pub(super) const CASES: &[Case] = &[
         expected: "If the response to a report is a redirect, the worker sends the report again.",
         steps: &[
             first(Grant(job(0))),
-            // Twice, because a worker may first carry the report in a claim and then send it alone.
+            // Redirect twice, because a worker may first include the report in a claim, and then send it alone.
             soon(Completion, Redirect),
             soon(Completion, Redirect),
             soon(Completion, Usual),

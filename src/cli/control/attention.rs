@@ -1,4 +1,4 @@
-//! What `diff`, `plan` and `apply` report besides the changes: the collection's resources that are not healthy.
+//! Lists a collection's unhealthy resources, which `diff`, `plan` and `apply` report along with the changes.
 //!
 //! The server decides each resource's health. This module only lists it and turns it into an exit code.
 
@@ -12,7 +12,7 @@ use punctual_client::{Client, DriftFilter, Error};
 use punctual_wire::v1::{Plan, ResourceHealth};
 use punctual_wire::{ChangeAction, Severity, SyncState};
 
-/// Resources that are named; the rest is counted.
+/// Maximum number of resources to list by name. The others are only counted.
 const SHOWN: usize = 20;
 
 pub(super) async fn list(

@@ -1,6 +1,6 @@
-//! `punctual export`: one YAML file for each object.
+//! Implements `punctual export`, which writes a YAML manifest for each existing object.
 //!
-//! Invariant: adopting what was exported changes no object.
+//! Invariant: adopting the exported manifests changes no object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,7 +28,7 @@ const KEY_MAX: usize = 1_000;
 
 /// The fields of an object, as JSON text.
 type Fields = BTreeMap<String, Json>;
-/// By schedule, the stored fields that a request may no longer contain. They are exported as they are.
+/// For each schedule, the stored fields that are no longer valid in requests. They are exported unchanged.
 type Outdated = BTreeMap<String, Fields>;
 
 #[derive(Debug, Args)]
@@ -125,7 +125,7 @@ impl Export {
             let is_schedule = manifest.kind == ResourceKind::Schedule.released();
             let fields = outdated.get(&manifest.name).filter(|_| is_schedule);
             for (field, value) in fields.into_iter().flatten() {
-                // `spec` comes last in the file.
+                // Appending adds the field to `spec`, which comes last in the file.
                 let value = value.text().replace(['\r', '\n', '\t'], " ");
                 text.push_str(&format!("  {field}: {value}\n"));
                 output.note(&format!(
@@ -186,7 +186,7 @@ impl Export {
                     error.detail
                 ))
             })?;
-            // These come into being by themselves.
+            // Skip queues and the tenant `default` if they have no settings, because they are created automatically.
             if spec != "{}" || (name.kind != ResourceKind::Queue && name.name != "default") {
                 manifests.push(Manifest {
                     spec: Json::from_stored(spec.as_bytes()),
@@ -197,7 +197,7 @@ impl Export {
         Ok(manifests)
     }
 
-    /// As the lists of the API show them.
+    /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them.
     async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, Fields)>, Error> {
         let list = async |kind: ResourceKind, path: &str, owner: &str, field: &str| {
             let view = (kind == ResourceKind::Schedule).then_some("full");
@@ -233,7 +233,7 @@ impl Export {
                     );
                 }
             }
-            // A server from before channels does not have this endpoint.
+            // Older servers have no endpoint for channels.
             let path = format!("tenants/{owner}channels");
             match list(ResourceKind::Channel, &path, &owner, "channel").await {
                 Err(error) if error.status() == Some(404) => {}
@@ -246,7 +246,7 @@ impl Export {
     }
 }
 
-/// Every channel has a URL or a key, unless the token may not see them.
+/// Whether the server has hidden a channel's secrets from this token. Otherwise every channel has a URL or a key.
 fn is_redacted_channel(name: &ResourceName, object: &Value) -> bool {
     name.kind == ResourceKind::Channel && object["url"].is_null() && object["key"].is_null()
 }
@@ -322,7 +322,8 @@ fn member(name: &str, value: &Value, indent: usize, text: &mut String) {
     }
 }
 
-/// JSON, which is YAML too; a word that no version of YAML reads as something else stands bare.
+/// Formats a value as JSON, which is valid YAML. Simple words stay unquoted, unless some YAML version gives them
+/// another meaning.
 fn flow(value: &Value) -> String {
     const SPECIAL: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
     let is_bare = |text: &&str| {

@@ -1,6 +1,6 @@
-//! Reads a directory of manifests, and finds the line and column of what is wrong in it.
+//! Reads a directory of manifests, and locates errors by file, line and column.
 //!
-//! Invariant: it is read whole or not at all. A file that was passed over would look like a deletion.
+//! Invariant: the directory is read completely or not at all, because a skipped file would look like a deletion.
 
 use std::fs;
 use std::io;
@@ -18,18 +18,18 @@ use punctual_manifest::Checker;
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
-/// Ends circles of links too.
+/// Maximum directory depth. It also stops symbolic link loops.
 const DEPTH_MAX: usize = 32;
 const OCCURRENCES_SHOWN: usize = 5;
 
 #[derive(Default)]
 pub(super) struct Manifests {
     pub(super) manifests: Vec<Manifest>,
-    /// Of each of them.
+    /// The source file and document of each manifest, in the same order.
     origins: Vec<(PathBuf, Document)>,
 }
 
-/// Names that begin with a dot are left out, as `.git` must be.
+/// Collects the manifest files under `path`. Skips names that start with a dot, such as `.git`.
 fn files(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Failure> {
     let unreadable =
         |why: io::Error| Failure::usage(format!("{} cannot be read: {why}", path.display()));
@@ -109,7 +109,7 @@ impl Manifests {
         }
     }
 
-    /// Errors at places such as `/manifests/3/spec/rule`, by file, line and column.
+    /// Converts the JSON pointers in errors, such as `/manifests/3/spec/rule`, to file, line and column.
     pub(super) fn blame(&self, errors: &[FieldError]) -> Failure {
         let placed = |error: &FieldError| {
             let rest = error.pointer.strip_prefix("/manifests/")?;
@@ -124,7 +124,7 @@ impl Manifests {
     }
 }
 
-/// With this program's zone data, and the time that it goes by.
+/// Creates a manifest checker with the bundled time zone data. Also returns the current time that the checker uses.
 pub(super) fn checker() -> Result<(Checker, Timestamp), Failure> {
     let now = SystemClock.wall();
     Ok((
@@ -133,7 +133,7 @@ pub(super) fn checker() -> Result<(Checker, Timestamp), Failure> {
     ))
 }
 
-/// Without `dir`: prints the schema.
+/// Validates the manifests in `dir`. Without `dir`, prints the JSON schema of manifests.
 pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Failure> {
     let Some(dir) = dir else {
         output.json(&json_schema());
@@ -150,7 +150,7 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
             // Only the server knows which days a calendar excludes.
             .filter(|defined| defined.spec.rule.calendars.is_empty())
             .map(|defined| defined.compiled);
-        // The time zone of a job is in the manifest of its provider.
+        // An external job gets its time zone from its provider's manifest.
         let rule = rule.filter(|_| state.foreign.is_none()).or_else(|| {
             let (_, provider) =
                 all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))?;

@@ -1,4 +1,4 @@
-//! `punctual drift …`, `punctual quarantine …`, and the verbs of `resource` about health and operations.
+//! Implements `punctual drift`, `punctual quarantine`, and the `resource` subcommands for health and operations.
 
 use clap::{Args, Subcommand};
 

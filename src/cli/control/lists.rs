@@ -1,4 +1,5 @@
-//! `punctual plans …`, `punctual resource …` and `punctual policy …`
+//! Implements `punctual plans`, `punctual resource` and `punctual policy`, which mainly list and show control plane
+//! objects.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +16,7 @@ use punctual_client::{Answer, Client, Error};
 use punctual_wire::v1::{Plan, PolicyVersion};
 use punctual_wire::{Page, PlanDecision, ResourceKind, ResourceSpec};
 
-/// Every item of a list.
+/// Fetches every page of a list.
 pub(super) async fn all<T>(
     fetch: impl AsyncFn(Option<u32>, Option<&str>) -> Result<Answer<Page<T>>, Error>,
 ) -> Result<Vec<T>, Error> {

@@ -1,9 +1,9 @@
-//! `punctual validate|plan|diff|apply|adopt|approve|reject|rollback|move|export`, and the nouns `plans`, `resource`,
-//! `drift`, `quarantine` and `policy`.
+//! Implements the control plane commands: `validate`, `plan`, `diff`, `apply`, `adopt`, `approve`, `reject`,
+//! `rollback`, `move` and `export`, and the groups `plans`, `resource`, `drift`, `quarantine` and `policy`.
 //!
 //! Invariants:
-//! 1. Nothing is decided here: the server computes the plan from the manifests as they were read.
-//! 2. For [`VERBS`] the exit codes 2 to 5 say what became of a plan, so every other failure is 1.
+//! 1. The CLI makes no planning decisions. The server computes the plan from the unchanged manifests.
+//! 2. For [`PLAN_COMMANDS`], exit codes 2 to 5 report the plan's status, so every other failure exits with 1.
 
 mod attention;
 mod export;
@@ -266,7 +266,8 @@ impl Planning {
         if stored.applied_count == 0 {
             return Ok(now.plan_hash == stored.plan_hash);
         }
-        // Of a plan that has begun they give the rest, which has a hash of its own.
+        // For a partly applied plan, the manifests produce only the remaining changes, so compare those instead of the
+        // hash.
         let all =
             lists::all(async |size, cursor| client.list_plan_changes(hash, size, cursor).await)
                 .await?;
@@ -296,7 +297,7 @@ impl Planning {
     }
 }
 
-/// Applies a plan until it ends, or until one wave has taken longer than `wait`.
+/// Applies a plan until it finishes, or until one rollout wave has taken longer than `wait`.
 async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Plan, Error> {
     let body = PlanDecision {
         plan_hash,
@@ -309,7 +310,7 @@ async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Pl
         if has_advanced {
             (reached, since) = (plan.applied_count, tokio::time::Instant::now());
         }
-        // An approved plan that did not begin waits for a wave of the plan that it continues.
+        // A plan can stay `approved` while it waits for a rollout wave of the earlier plan that it continues.
         let goes_on = matches!(plan.status, PlanStatus::Applying | PlanStatus::Approved);
         if !goes_on || (!has_advanced && since.elapsed() >= wait.wait.0.to_duration()) {
             return Ok(plan);
@@ -317,10 +318,11 @@ async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Pl
     }
 }
 
-/// A new plan, applied unless its status says why not.
+/// Applies a new plan if its status allows that. Otherwise returns it unchanged.
 async fn applied(plan: Plan, wait: &Wait, client: &Client) -> Result<Plan, Error> {
     match plan.status {
-        // A closed window is no failure of `plan`, and is one of `apply`: the server says so.
+        // Try to apply even outside the change window, so that the server reports the error. Only `apply` fails for
+        // this reason, not `plan`.
         PlanStatus::Approved | PlanStatus::AwaitingWindow => {
             let mut done = carry_out(plan.plan_hash, wait, client).await?;
             (done.changes, done.kept) = (plan.changes, plan.kept);
@@ -350,7 +352,7 @@ fn exit_code(plan: &Plan) -> Code {
     }
 }
 
-/// A failure of one of [`VERBS`], with its exit code.
+/// Gives a failure the exit code that [`PLAN_COMMANDS`] use for it.
 pub(super) fn coded(failure: Failure) -> Failure {
     let code = match &failure {
         Failure::Coded(..) => return failure,

@@ -1,7 +1,8 @@
-//! `punctual move`: rewrites a manifest for another provider, and applies it.
+//! Implements `punctual move`, which rewrites a schedule's manifest for another provider and applies it.
 //!
-//! Invariants: the file changes with the resource, or the next apply would move it back. It changes only if the server takes
-//! the plan.
+//! Invariants:
+//! 1. The manifest file changes together with the resource. Otherwise the next apply would move the schedule back.
+//! 2. The file changes only if the server accepts the plan.
 
 use std::fs;
 use std::path::PathBuf;
@@ -48,7 +49,7 @@ pub(crate) struct Move {
     wait: Wait,
 }
 
-/// Type and time zone of a provider; `None` for this scheduler.
+/// Returns a provider's type and time zone, or `None` if the provider is Punctual itself.
 async fn place(client: &Client, name: &str) -> Result<Option<(ProviderType, String)>, Failure> {
     if name == NATIVE {
         return Ok(None);
@@ -65,7 +66,8 @@ async fn place(client: &Client, name: &str) -> Result<Option<(ProviderType, Stri
     )))
 }
 
-/// As `import crontab` reads the line, but a run waits for its worker: a move loses none.
+/// Converts a crontab job to a schedule, as `import crontab` does. It sets no start timeout, so no run is lost while a
+/// worker is missing.
 fn of_crontab(job: &Value, time_zone: &str, queue: &str) -> Result<Value, String> {
     let [cron, user, command] =
         ["cron", "user", "command"].map(|field| job[field].as_str().unwrap_or_default());
@@ -126,7 +128,7 @@ impl Move {
             self.queue.as_deref().unwrap_or(from),
         );
         let spec = match (place(client, from).await?, place(client, &self.to).await?) {
-            // The command is repeated after an approval.
+            // The manifest was already rewritten. This happens when the command is run again after an approval.
             _ if from == self.to => return Ok(old.clone()),
             (source, target) if source == target => {
                 return Ok(Manifest {

@@ -1,4 +1,5 @@
-//! `punctual provider list|scan|pause|resume`, and a provider's unmanaged jobs as manifests for `export`.
+//! Implements `punctual provider list|scan|pause|resume`, and converts a provider's unmanaged jobs to manifests for
+//! `export`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -78,7 +79,7 @@ pub(super) async fn named(client: &Client, name: &str) -> Result<ProviderInstanc
     })
 }
 
-/// The provider after a complete scan.
+/// Scans a provider, waits for the scan to finish, and returns the provider's status.
 async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failure> {
     let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
     if named(client, name).await?.paused {
@@ -129,7 +130,7 @@ impl Providers {
     }
 }
 
-/// A name that no resource in `taken` has: with that of another, a manifest would replace or move it.
+/// Picks a schedule name that is not in `taken`. A manifest with an existing name would replace or move that resource.
 fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
     let letter = |c: char| match c.is_ascii_alphanumeric() || "._".contains(c) {
         true => c.to_ascii_lowercase(),
@@ -145,7 +146,8 @@ fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
     name
 }
 
-/// Scans first: adopting an old observation would undo what was changed since.
+/// Builds manifests for the providers' unmanaged jobs. It scans first, because adopting outdated data would undo recent
+/// changes.
 pub(super) async fn unmanaged(
     providers: &[String],
     mut taken: BTreeSet<String>,
@@ -163,9 +165,10 @@ pub(super) async fn unmanaged(
         })
         .await?
         {
-            // Adopting it would start what does not run today.
+            // Skip jobs with a duplicate name or another problem, because adopting one could start a job that does not
+            // run today.
             let twin = (job.duplicate == Some(true)).then_some("another job has the same name");
-            // A plan would reject its manifest, and the whole directory with it.
+            // Skip invalid jobs, because one invalid manifest makes the plan for the whole directory fail.
             let invalid = checker.job_at(kind, &job).err();
             let invalid = invalid.filter(|_| !job.spec.is_null()).map(|it| it.detail);
             if let Some(why) = job.problem.as_deref().or(twin).or(invalid.as_deref()) {

@@ -1,4 +1,5 @@
-//! `punctual drift fix` and `punctual resource reconcile`, for one resource or for a whole collection or provider.
+//! Implements `punctual drift fix` and `punctual resource reconcile`, for one resource or for a whole collection or
+//! provider.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use punctual_client::{Client, DriftFilter, Error};
 use punctual_wire::v1::ResourceHealth;
 use punctual_wire::{BlockedBy, FixDrift, ResourceAction, SteerResource};
 
-/// Requests that are in flight at once.
+/// Maximum number of concurrent requests.
 const AT_ONCE: usize = 8;
 
 #[derive(Debug, Args)]
@@ -36,7 +37,7 @@ pub(crate) struct Targets {
     reason: Option<String>,
 }
 
-/// Sends one action for one resource. The exit code says whether a policy holds a repair.
+/// Requests one action on one resource. The exit code shows whether a repair is blocked by a policy or needs approval.
 pub(super) async fn steer(
     resource: &str,
     body: &SteerResource,
@@ -72,7 +73,8 @@ impl Targets {
         }
     }
 
-    /// A misspelled name must not look like a collection without drift.
+    /// Lists the selected resources. Fails if there are none, so that a misspelled name does not look like a collection
+    /// without drift.
     async fn selected(&self, client: &Client) -> Result<Vec<ResourceHealth>, Failure> {
         let filter = DriftFilter {
             collection: self.collection.as_deref(),

@@ -1,4 +1,4 @@
-//! A plan as text, and as Markdown for a pull request.
+//! Prints a plan as plain text, or as Markdown for a pull request comment.
 
 use clap::ValueEnum;
 
@@ -6,9 +6,9 @@ use crate::output::Output;
 use punctual_wire::v1::Plan;
 use punctual_wire::{ChangeAction, PlanChange, PlanField, PlanStatus, PolicyFinding};
 
-/// Comments on pull requests end at 65,536 characters.
+/// Maximum size of the Markdown output, because pull request comments are limited to 65,536 characters.
 const MARKDOWN_BYTES: usize = 59_000;
-/// Characters of a line of Markdown.
+/// Maximum number of characters in a line of Markdown.
 const LINE_MAX: usize = 400;
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
@@ -19,7 +19,7 @@ pub(crate) enum Form {
     Md,
 }
 
-/// What is printed together with a plan.
+/// Additional information to print with a plan.
 #[derive(Default)]
 pub(super) struct Context {
     /// The plan was not saved, so it has no hash to approve or apply.
@@ -32,7 +32,7 @@ pub(super) fn status(plan: &Plan) -> String {
     format!("{}: {}", plan.status.as_str(), plan.detail)
 }
 
-/// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
+/// Returns the status to display. An applied plan with unhealthy resources shows their health instead of `succeeded`.
 pub(super) fn state(plan: &Plan) -> &str {
     let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
     outcome.unwrap_or(plan.status.as_str())
@@ -47,7 +47,7 @@ fn verdict(plan: &Plan, context: &Context) -> String {
     }
 }
 
-/// Whether the change puts back a job that its provider does not have.
+/// Whether the change recreates a job that is missing at its provider.
 fn is_missing(change: &PlanChange) -> bool {
     change.action == ChangeAction::Update && change.fields.iter().any(|it| it.path == "exists")
 }
@@ -166,7 +166,8 @@ fn more(plan: &Plan) -> String {
     )
 }
 
-/// What people wrote stands inside one code block and never begins a line, so it cannot end the block or pose as a summary.
+/// Formats a plan as Markdown. User-supplied text stays inside one code block and never starts a line, so it cannot
+/// close the block or fake a summary.
 fn markdown(plan: &Plan, context: &Context) -> Vec<String> {
     let mut lines = vec![format!("### {}", summary(plan)), String::new()];
     if !context.is_preview {
@@ -201,7 +202,7 @@ fn markdown(plan: &Plan, context: &Context) -> Vec<String> {
     lines
 }
 
-/// The first part of the text form, which does not depend on what providers make of the plan.
+/// Prints the first part of the text output: the plan's changes, which are known before providers apply them.
 pub(super) fn print_changes(plan: &Plan, is_preview: bool, output: &Output) {
     let more = (1..plan.change_count as usize)
         .contains(&plan.changes.len())
@@ -216,7 +217,7 @@ pub(super) fn print_changes(plan: &Plan, is_preview: bool, output: &Output) {
     }
 }
 
-/// The rest of the text form.
+/// Prints the last part of the text output: the warnings and the plan's final status.
 pub(super) fn print_result(plan: &Plan, context: &Context, output: &Output) {
     context.warnings.iter().for_each(|line| output.line(line));
     if plan.status != PlanStatus::Empty {

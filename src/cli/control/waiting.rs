@@ -1,6 +1,6 @@
-//! Follows an applied plan until its providers have carried it out.
+//! Waits until the providers have carried out an applied plan, and reports the result.
 //!
-//! Invariant: it only reads. The operations go on whether or not anybody waits.
+//! Invariant: this module only reads. The operations continue whether or not the CLI waits.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use punctual_client::{Client, DriftFilter, Error};
 use punctual_wire::v1::{Plan, ResourceHealth};
 use punctual_wire::{PlanStatus, Severity, Span, StepKind, StepPurpose, StepStatus};
 
-/// Resources that are named at the end.
+/// Maximum number of resources to list in the final report.
 const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
@@ -37,23 +37,24 @@ pub(crate) struct Wait {
 /// Which resources decide the exit code.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Only those that the plan changes.
+    /// Only the resources that the plan changes.
     Plan,
-    /// All of its collection: the command promises that they match their manifests.
+    /// All resources in the plan's collection, because success must mean that they all match their manifests.
     Collection,
 }
 
-/// How far an operation is, the worst first.
+/// The progress of an operation at a provider, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stand {
     Failed,
     UnderWay,
-    /// In effect; only a hold or a soak is left.
+    /// The change is in effect. Only a deletion grace period or an observation (soak) period remains.
     Resting,
     Verified,
 }
 
-/// `None`: it has no operation of this plan. An empty plan answers for all that are open, so that a repeat waits again.
+/// Returns the progress of the resource's operation, or `None` if it has none from this plan. An empty plan covers all
+/// unfinished operations, so that repeating a command waits again.
 fn stand(row: &ResourceHealth, plan: &Plan) -> Option<Stand> {
     let it = row.operation.as_ref().filter(|it| match plan.status {
         PlanStatus::Empty => it.status != StepStatus::Succeeded,
@@ -101,7 +102,7 @@ fn sentence(row: &ResourceHealth) -> String {
 }
 
 impl Wait {
-    /// Prints the plan, and if it is applied, what became of it at the providers.
+    /// Prints the plan. If it was applied, also waits for the providers and prints their results.
     pub(super) async fn told(
         &self,
         plan: &Plan,
@@ -112,7 +113,8 @@ impl Wait {
         self.report(plan, (form, Scope::Plan), client, output).await
     }
 
-    /// As [`Wait::told`]. The status is printed last, once it is known what the providers have done.
+    /// Like [`WaitArgs::report_plan`], with a choice of which resources decide the exit code. The status is printed
+    /// last, once the providers' results are known.
     pub(super) async fn report(
         &self,
         plan: &Plan,
@@ -135,7 +137,7 @@ impl Wait {
         code
     }
 
-    /// Waits for the providers, and updates what is printed.
+    /// Waits for the providers, adds their results to `plan` and `context`, and returns the exit code.
     async fn conclude(
         &self,
         plan: &mut Plan,
@@ -157,7 +159,8 @@ impl Wait {
         if scope == Scope::Collection {
             let attention = Attention::of(&plan.collection, client).await?;
             context.warnings.extend(attention.lines(&plan.collection));
-            // Failed runs are only reported: no apply can fix them, and they must not block the change that does.
+            // Failed job runs do not affect the exit code. An apply cannot repair them, and they must not block a
+            // change that fixes the job.
             if attention.worst() == Severity::OutOfSync {
                 code = Code::Failed;
             }
@@ -178,7 +181,7 @@ impl Wait {
             return Ok(code);
         }
         settled(plan, wait, client, output).await?;
-        // A move that was taken back is in sync again.
+        // Include resources that are in sync, because a move that was rolled back is in sync again.
         let rows = look(plan, Some("all"), client).await?;
         let is_move =
             |row: &ResourceHealth| row.operation.as_ref().is_some_and(|it| it.cut_at.is_some());
@@ -224,7 +227,7 @@ async fn settled(
             break;
         };
         let text = format!("{} left; {first}", rows.len());
-        // The log of a CI job gets only what is new.
+        // Without a terminal, as in CI, print progress only when it changes.
         if began.elapsed() > PATIENCE && (output.redraws() || text != said) {
             progress.show(None, &text);
             said = text;

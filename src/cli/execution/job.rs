@@ -1,4 +1,4 @@
-//! The flags that describe a job, for `execution submit` and `batch add`.
+//! Defines the flags that describe a job in `execution submit` and `batch add`.
 
 use std::path::PathBuf;
 

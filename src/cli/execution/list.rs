@@ -1,4 +1,4 @@
-//! `punctual execution list`.
+//! Implements `punctual execution list`, which prints the executions that match a filter.
 
 use clap::Args;
 

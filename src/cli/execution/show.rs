@@ -1,4 +1,4 @@
-//! One execution with its attempts, for people.
+//! Prints one execution and its attempts in human-readable form.
 
 use crate::occurrence::{brief, millis, shown};
 use crate::output::Output;
@@ -69,7 +69,7 @@ fn show_attempt(a: &Attempt, output: &Output) {
     show_output(&error.details, output);
 }
 
-/// The stack trace and the process output that a worker reported, as lines.
+/// Prints the stack trace and the process output that a worker reported.
 fn show_output(json: &punctual_wire::Json, output: &Output) {
     let Ok(value) = json.parse::<serde_json::Value>() else {
         return;

@@ -1,6 +1,4 @@
-//! What `punctual import` is given.
-//!
-//! Callers: `cli::import`.
+//! Defines the arguments of `punctual import`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -105,7 +103,7 @@ impl What {
         }
     }
 
-    /// Value of the label `source`.
+    /// The value of the `source` label on the imported schedules.
     pub(super) const fn source(&self) -> &'static str {
         match self {
             Self::Crontab(_) => crontab::SOURCE_LABEL.1,

@@ -1,6 +1,6 @@
-//! The files of an import, and the origin of each.
+//! Finds and reads the files to import, and determines each file's origin, such as `host:/etc/crontab`.
 //!
-//! Callers: `cli::import`. What cron itself leaves out of a directory is left out here too, and said.
+//! Files that cron would ignore in a directory are skipped here too, and reported.
 
 use std::path::{Path, PathBuf};
 
@@ -12,24 +12,23 @@ use crate::failure::Failure;
 use punctual_base::limits;
 use punctual_crontab::Flavour;
 
-/// Files of one import at most.
+/// Maximum number of files in one import.
 const FILES_MAX: usize = 10_000;
 
-/// Why Debian's cron leaves a file out.
+/// The message for a file name that Debian's cron ignores but cronie reads.
 const DOTTED: &str = "Debian's cron ignores this file name but cronie reads it; specify --flavour debian or --flavour cronie";
 
-/// Why a timer's file is not all of it.
+/// The message for a systemd timer that drop-in files may override.
 const DROP_INS: &str = "the timer has drop-in files, which may change its schedule; import the output of `systemctl cat` instead";
 
-/// A file as it was found.
+/// An input file that has been read but not yet parsed.
 pub(super) struct Source {
-    /// The file, as it is shown.
+    /// The file name for display.
     pub(super) name: String,
-    /// Where it lies; `None` for standard input.
+    /// The file's absolute path, or `None` for standard input.
     pub(super) path: Option<String>,
-    /// Where its jobs come from.
+    /// The origin label for the file's jobs, such as `host:/etc/crontab`.
     pub(super) origin: String,
-    /// What it holds.
     pub(super) bytes: Vec<u8>,
 }
 
@@ -38,7 +37,7 @@ pub(super) struct Source {
 pub(super) struct Skipped {
     file: String,
     reason: &'static str,
-    /// It may hold jobs that run today, so it counts as refused.
+    /// Whether the file may contain jobs that run today. If so, skipping it counts as a rejection.
     pub(super) in_doubt: bool,
 }
 
@@ -48,12 +47,12 @@ impl Skipped {
     }
 }
 
-/// What the arguments name.
+/// The files that the command's path arguments refer to.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) sources: Vec<Source>,
     pub(super) skipped: Vec<Skipped>,
-    /// All of them, also of directories without a file.
+    /// The origins of all path arguments, including empty directories.
     pub(super) origins: Vec<String>,
 }
 
@@ -69,7 +68,7 @@ pub(super) fn read(what: &What) -> Result<Found, Failure> {
                 None,
                 What::Crontab(Crontab { machine, .. }) | What::Systemd { machine, .. },
             ) => here(&machine.user.clone().or_else(own_user).unwrap_or("-".into())),
-            // Two clusters would be taken for one.
+            // There is no safe default origin, because imports from two clusters would be treated as one.
             (None, None, _) => {
                 return Err(Failure::usage(
                     "when importing from standard input, pass --origin NAME to name the cluster or account that the jobs come from",
@@ -137,7 +136,8 @@ impl Found {
     }
 }
 
-/// Beside the file and, when it is one of this machine's units, wherever systemd looks.
+/// Whether a timer has drop-in directories. Looks next to the file and, for this machine's own units, in all of
+/// systemd's unit directories.
 fn has_drop_ins(path: &str) -> bool {
     let (directory, name) = path.rsplit_once('/').unwrap_or_default();
     let system = [
@@ -181,7 +181,7 @@ fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Resul
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         let ends = |endings: &[&str]| endings.iter().any(|e| name.ends_with(e));
         match what {
-            // There are hundreds of other units.
+            // Report non-timer units once rather than individually, because there can be hundreds.
             What::Systemd { .. } if !ends(&[".timer"]) => others = true,
             _ if !file.is_file() => {
                 found.skip(file, "it is not a file; subdirectories are not read", false)
@@ -218,7 +218,8 @@ fn why_skipped(name: &str, is_system: bool, flavour: Option<Flavour>) -> Option<
     None
 }
 
-/// The path from the root. Directories are resolved and the file is not: `/etc/cron.d/x` may be a link into a package.
+/// Returns the absolute path. Symbolic links are resolved only in directories, because `/etc/cron.d/x` may be a link
+/// into a package.
 fn place(path: &Path) -> Option<PathBuf> {
     if path == Path::new("-") {
         return None;
@@ -230,7 +231,7 @@ fn place(path: &Path) -> Option<PathBuf> {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     };
-    // A directory that is not there is told when the file is read.
+    // A missing directory is reported later, when the file is read.
     let directory = std::fs::canonicalize(directory).unwrap_or_else(|_| directory.into());
     Some(directory.join(path.file_name()?))
 }
@@ -243,7 +244,7 @@ pub(super) fn own_user() -> Option<String> {
     )
 }
 
-/// The origin of a file or a user of this machine.
+/// Builds the origin label `host:what` for a file or user on this machine.
 fn here(what: &str) -> String {
     let host = nix::sys::utsname::uname()
         .map(|u| u.nodename().to_string_lossy().into_owned())

@@ -1,8 +1,10 @@
-//! `punctual import`: shows what each line becomes; writes with `--apply`.
+//! Implements `punctual import`, which converts another scheduler's jobs to schedules. It shows a preview, and saves
+//! the schedules with `--apply`.
 //!
-//! Callers: `cli`. Reading is `crontab`'s and `import`'s. A dry run asks the server what would change, and does without
-//! when there is none.
-//! Reading order: here, `files` (what is read), `server` (what exists, what is written), `shown` (what is said).
+//! The `crontab` and `import` crates parse the files. A dry run asks the server what would change, but also works
+//! without a server.
+//!
+//! `files` reads the input, `server` reads and writes schedules, and `report` prints the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,24 +33,24 @@ use args::{Crontab, Files, Machine};
 use files::Source;
 use shown::Shown;
 
-/// Jobs of one import at most.
+/// Maximum number of jobs in one import.
 const JOBS_MAX: usize = 10_000;
 /// How long a dry run looks for a server.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What earlier imports left, by origin.
+/// The schedules from earlier imports, by origin.
 type Earlier = BTreeMap<String, Vec<Known>>;
 
-/// A file that was read.
+/// An input file, and the schedules parsed from it.
 struct File {
     name: String,
     origin: String,
-    /// Of a crontab.
+    /// The detailed parse result, if the file is a crontab.
     plan: Option<Plan>,
     reading: Reading,
 }
 
-/// A schedule whose line is gone.
+/// A previously imported schedule whose job is no longer in the input.
 struct Gone {
     origin: String,
     known: Known,
@@ -64,7 +66,7 @@ pub(super) async fn run(
     let args = what.files();
     let mut connection = connection.clone();
     if !args.apply {
-        // A dry run does without a server, so it does not wait long for one.
+        // A dry run also works without a server, so it does not wait long for one.
         connection.timeout = connection.timeout.min(DRY_RUN_TIMEOUT);
     }
     let client = connection.client()?;
@@ -106,7 +108,7 @@ pub(super) async fn run(
         || files.iter().any(|f| !f.reading.refusals.is_empty())
         || found.skipped.iter().any(|s| s.in_doubt);
     let mut gone = gone(earlier, &entries);
-    // A line with a mistake is still in the file: its schedule stays until the line can be read.
+    // Do not prune if any line was rejected, because its schedule would wrongly look deleted.
     if args.prune && !refused {
         if entries.is_empty() && !gone.is_empty() {
             means_to_remove_all(&what)?;
@@ -127,7 +129,7 @@ pub(super) async fn run(
     })
 }
 
-/// `None`: a dry run has reached no server.
+/// Fetches the schedules from earlier imports of these origins. Returns `None` if a dry run cannot reach a server.
 async fn earlier(
     what: &What,
     origins: &[String],
@@ -201,7 +203,7 @@ fn crontabs(
         plan
     };
     let mut plans: Vec<Plan> = sources.iter().map(read).collect();
-    // Before the naming, which compares each job with each.
+    // Check the limit before naming the jobs, which takes quadratic time.
     within_bound(plans.iter().map(|p| p.jobs.len()).sum())?;
     let mut jobs: BTreeMap<&str, Vec<&mut Job>> = BTreeMap::new();
     for (source, plan) in sources.iter().zip(&mut plans) {
@@ -252,7 +254,8 @@ fn gone(earlier: Earlier, entries: &[&Entry]) -> Vec<Gone> {
         .collect()
 }
 
-/// Files of several machines are often imported on one. Their paths are the same, and only the queue tells them apart.
+/// Rejects an import into another queue than before, unless `--origin` is given. Files from several machines are often
+/// imported from the same path, and then only the queue tells them apart.
 fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(), Failure> {
     let elsewhere = known.iter().find(|k| k.queue != args.queue);
     match elsewhere {
@@ -265,7 +268,7 @@ fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(),
     }
 }
 
-/// An export that has failed looks like an origin without jobs.
+/// Checks that an empty input is really meant to prune all schedules, because a failed export is empty too.
 fn means_to_remove_all(what: &What) -> Result<(), Failure> {
     let names = |name: &str| what.files().paths.iter().any(|p| p.as_os_str() == name);
     if names("/dev/null") || (matches!(what, What::Crontab(_)) && !names("-")) {
@@ -306,7 +309,7 @@ pub(super) fn now() -> Timestamp {
     Timestamp::from_millis(i64::try_from(ms).unwrap_or(0))
 }
 
-/// The zone that was named, else this machine's.
+/// Returns the time zone from `--time-zone`, or else this machine's.
 fn zone_of(machine: &Machine) -> Result<String, Failure> {
     let zone = jiff::tz::TimeZone::system();
     match machine.time_zone.as_deref().or(zone.iana_name()) {

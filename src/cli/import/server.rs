@@ -1,6 +1,5 @@
-//! What the server has of an origin, and what it does with the jobs.
-//!
-//! Callers: `cli::import`.
+//! Sends an import's requests to the server: lists the schedules of earlier imports, and saves, pauses or deletes
+//! schedules.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +15,12 @@ use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
 
 type Labels = BTreeMap<String, String>;
 
-/// Schedules in one call.
+/// Maximum number of schedules in one request.
 const BATCH_MAX: usize = 1_000;
-/// The reason of a pause that an import made, and so may end.
+/// The pause reason that imports use. A later import resumes only schedules with this reason.
 const SUSPENDED: &str = "suspended in the file that it was imported from";
 
-/// The schedules that earlier imports of an origin left.
+/// Lists the schedules that earlier imports of `origin` created.
 pub(super) async fn known(
     origin: &str,
     source: &str,
@@ -130,7 +129,8 @@ pub(super) async fn send(
     Ok(outcomes)
 }
 
-/// No call creates a schedule paused, so a new one gets its rule after its pause: it must not fire between two calls.
+/// Pauses an imported schedule. The API cannot create a paused schedule, so a new one first gets a far-future rule,
+/// which keeps it from firing before the pause.
 async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error> {
     if !exists {
         let mut idle = entry.schedule.clone();
@@ -151,7 +151,7 @@ async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error
         .map(drop)
 }
 
-/// Deletes a schedule that its origin has no more; one that is gone already is no mistake.
+/// Deletes a schedule whose job is no longer in the input. It is not an error if the schedule is already gone.
 pub(super) async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
     match client.delete_schedule(schedule, None).await {
         Err(error) if error.status() != Some(404) => Err(error.into()),
@@ -159,7 +159,8 @@ pub(super) async fn remove(schedule: &str, client: &Client) -> Result<(), Failur
     }
 }
 
-/// The time by the server's clock: a second before the next full one. Without an answer, this machine's.
+/// Returns the server's time, rounded down to a second, by previewing a rule that fires every second. Falls back to
+/// this machine's time.
 pub(super) async fn time(client: &Client) -> Timestamp {
     let ask = json!({"rule": {"cron": "* * * * * *", "time_zone": "UTC"}, "count": 1});
     let answer = client.preview(&ask).await.ok();

@@ -1,6 +1,4 @@
-//! An import as a table, and as JSON.
-//!
-//! Callers: `cli::import`.
+//! Prints the result of an import as a table or as JSON.
 
 use serde_json::{Value, json};
 
@@ -14,9 +12,9 @@ use punctual_crontab::{Flavour, Plan};
 use punctual_import::{Entry, Fate, Reading};
 use punctual_wire::{Instant, Rule, ScheduleResult};
 
-/// Times shown of each job.
+/// Number of upcoming run times to show for each job.
 const TIMES_SHOWN: usize = 3;
-/// Warnings of the calendar that often mean a mistake in a crontab.
+/// Codes of the rule warnings that often indicate a mistake in a crontab.
 const MISTAKES: [&str; 5] = [
     "day_rule_and",
     "day_rule_or",
@@ -25,17 +23,17 @@ const MISTAKES: [&str; 5] = [
     "uneven_step",
 ];
 
-/// A job with all that is known of it.
+/// One imported job, with its outcome, next run times and warnings.
 struct Row<'a> {
     file: &'a str,
     job: &'a Entry,
-    /// What the server did, or would do; `None` when none was reached.
+    /// The server's result for this job, or `None` if no server was reached.
     outcome: Option<&'a ScheduleResult>,
     next: Vec<Instant>,
     warnings: Vec<Warning>,
 }
 
-/// Everything that an import says.
+/// The complete result of an import, ready for printing.
 pub(super) struct Shown<'a> {
     files: &'a [File],
     skipped: &'a [Skipped],
@@ -79,7 +77,8 @@ impl<'a> Shown<'a> {
         self.files.iter().map(|f| of(&f.reading)).sum()
     }
 
-    /// Lines that are taken, refused and without a job. A line whose schedule the server refuses is refused.
+    /// Counts the accepted, rejected and ignored lines. A line also counts as rejected if the server rejects its
+    /// schedule.
     fn account(&self) -> [usize; 3] {
         let refused = self
             .rows
@@ -91,7 +90,7 @@ impl<'a> Shown<'a> {
         [taken - there, here + there, ignored]
     }
 
-    /// For people.
+    /// Prints the report in human-readable form.
     pub(super) fn table(&self, output: &Output) {
         let many = self.files.len() > 1;
         let has_user = self.rows.iter().any(|r| r.user().is_some());
@@ -157,7 +156,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// For programs.
+    /// Builds the report for `--output json`.
     pub(super) fn json(&self) -> Value {
         let [taken, refused, ignored] = self.account();
         let refusals = self.files.iter().flat_map(|f| {
@@ -195,7 +194,7 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// The next times of a job, and what may be wrong with its rule.
+/// Returns a job's next run times, and warnings about its rule.
 fn times(job: &Entry, now: Timestamp, zones: &ZoneData) -> (Vec<Instant>, Vec<Warning>) {
     let Ok(rule) = job.compile(zones, now) else {
         return Default::default();

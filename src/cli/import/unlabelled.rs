@@ -1,8 +1,8 @@
-//! Takes over the schedules of crontab imports that were made before imports recorded an origin.
+//! Adopts the schedules of crontab imports that were made before imports recorded an origin. Without this, importing
+//! the same crontab again would run every job twice.
 //!
-//! Callers: `cli::import`. Without this, importing the same crontab again would run every job twice.
-//! Invariant: such a schedule may come from any file, so only an unchanged line in the same queue takes it over, and
-//! `--prune` never removes it before that.
+//! Invariant: such a schedule may come from any file, so only an unchanged line in the same queue adopts it. Until
+//! then, `--prune` never removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The tokens that `punctual login` saves: one private file for each server URL, so a token goes only to its own servers.
+//! Stores the tokens from `punctual login`. Each server URL has its own private file, so a token is sent only to its
+//! own servers.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};

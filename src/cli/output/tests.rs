@@ -1,4 +1,4 @@
-//! What is printed for people.
+//! Tests the formatting of human-readable output.
 
 use super::testing::captured;
 use super::*;

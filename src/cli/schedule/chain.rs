@@ -1,4 +1,5 @@
-//! Schedules that run after other schedules or on every host: their flags, their description, and `schedule chain`.
+//! Implements `punctual schedule chain`, and the flags and descriptions of schedules that run after other schedules or
+//! on every host.
 
 use clap::Args;
 
@@ -18,7 +19,7 @@ pub(super) const PARENT_FIELDS: [&str; 4] = [
     "include_upstream",
 ];
 
-/// The fields that only a schedule for every host has.
+/// The fields that apply only to a schedule that runs on every host.
 pub(super) const HOST_FIELDS: [&str; 3] = ["each", "max_parallel", "max_failures"];
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
-//! `schedule put` and `schedule set`: defining a schedule, and changing a part of it.
+//! Implements `schedule put`, which creates or replaces a schedule, and `schedule set`, which changes some of its
+//! fields.
 //!
-//! Callers: `schedule`. Invariant: people are shown every field that their command changed.
+//! Invariant: the text output shows every field that the command changed.
 
 use std::path::PathBuf;
 
@@ -199,7 +200,8 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
         ));
     }
     let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
-    // Only the fields that it has, because an older server rejects even the removal of a field that it does not know.
+    // Remove only the parent fields that the stored schedule has, because an older server rejects even the removal of
+    // an unknown field.
     let stored = before.as_ref().filter(|_| gains_times);
     let stored = stored.and_then(|it| serde_json::to_value(&it.value).ok());
     let is_set = |name: &&str| stored.as_ref().is_some_and(|it| it.get(name).is_some());
@@ -218,7 +220,7 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
     Ok(())
 }
 
-/// The schedule as it is ahead of a write, to show people what that changed.
+/// Reads the schedule before a write, so that the changes can be shown afterwards.
 async fn before(
     schedule: &str,
     is_needed: bool,
@@ -234,7 +236,7 @@ async fn before(
     }
 }
 
-/// Says which schedule is missing and what creates it.
+/// Rewrites a "not found" error to name the schedule and the command that creates it.
 fn missing(schedule: &str, error: Error) -> Error {
     match error {
         Error::Problem(mut problem) if problem.code == "schedule_not_found" => {
@@ -261,7 +263,8 @@ fn show_written(
     });
 }
 
-/// `before` was read ahead of the write. The generations show whether another client wrote in between.
+/// Prints the fields that a write changed. The generation numbers reveal whether another client wrote after `before`
+/// was read.
 fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, output: &Output) {
     const READ_ONLY: &[&str] = &["status", "incarnation", "generation", "revision"];
     if after.outcome.as_deref() != Some("updated") {

@@ -1,4 +1,5 @@
-//! `store verify --peer URL`: the other side is a backup of the running node, and its log up to there.
+//! Implements `store verify --peer URL`. It downloads a backup and the log entries leading up to it from a running
+//! node, and compares them with the local data.
 
 use std::path::Path;
 
@@ -16,7 +17,8 @@ use punctual_state::resident::Resident;
 use punctual_state::verify::Report;
 use punctual_store::log::LogRecord;
 
-/// As [`compare_with`]. The backup lies in the directory for temporary files meanwhile.
+/// Like [`compare_with`], for a running peer. The peer's backup is kept in the temporary directory during the
+/// comparison.
 pub(super) fn compare(
     own: &Path,
     url: &str,

@@ -1,4 +1,4 @@
-//! Batches, chained schedules and schedules on every host.
+//! Tests the commands for batches, chained schedules and schedules that run on every host.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! `--compare`, which needs no server.
+//! Tests `--compare`, which needs no server.
 
 use super::{crontab, punctual};
 

@@ -1,4 +1,4 @@
-//! Explanations as people read them.
+//! Tests the text output of the `explain` commands.
 
 use super::{punctual, serve};
 

@@ -1,4 +1,4 @@
-//! What holds work back, and answers for programs.
+//! Tests the commands for limits, pauses, throttles and circuit breakers, and the JSON form of errors.
 
 use serde_json::{Value, json};
 

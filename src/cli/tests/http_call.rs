@@ -1,4 +1,4 @@
-//! HTTP calls as flags.
+//! Tests the flags that define HTTP jobs.
 
 use serde_json::json;
 
@@ -46,7 +46,7 @@ fn a_part_of_a_call_can_be_changed_and_a_whole_one_needs_a_url() {
     assert_eq!(punctual(&server.url, &words).0, 0);
     let (_, body) = server.request(1);
     assert_eq!(body, json!({"http": {"body": "a text"}}));
-    // What made it something else before goes.
+    // Setting a URL removes the schedule's previous kind and payload.
     let server = serve(&[ABSENT, (200, r#"{"schedule_id":"ping"}"#)]);
     let words = ["schedule", "set", "ping", "--get", "https://example.com"];
     assert_eq!(punctual(&server.url, &words).0, 0);

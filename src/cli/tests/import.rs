@@ -1,15 +1,15 @@
-//! `import crontab`: files, origins, and what the server is asked.
+//! Tests `import crontab`: its input files, their origins, and the requests that it sends.
 
 use serde_json::{Value, json};
 
 use super::{crontab, punctual, serve};
 
-/// An answer without schedules.
+/// A list response without schedules.
 const NONE: &str = r#"{"items":[],"next_cursor":null}"#;
-/// The answer to the question for the time.
+/// The preview response from which an import learns the server's time.
 const NOW: &str = r#"{"occurrences":[{"nominal_at":"2026-03-01T08:00:01.000Z"}]}"#;
 
-/// Schedules that an earlier import left, as a list shows them.
+/// Builds a list response with schedules from an earlier import.
 fn left(schedules: &[(&str, &str, &str)]) -> String {
     let items = schedules.iter().map(|(id, cron, shell)| {
         json!({"schedule_id": id, "queue": "default", "rule": {"cron": cron}, "payload": {"shell": shell, "env": {}},
@@ -71,7 +71,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
         out.contains("created") && out.contains("unchanged"),
         "{out}"
     );
-    // By the server's clock.
+    // The next run times are based on the server's clock.
     let next = "2026-03-02T01:00:00Z 2026-03-03T01:00:00Z 2026-03-04T01:00:00Z";
     assert!(out.contains(next), "{out}");
     let (line, _) = server.request(0);
