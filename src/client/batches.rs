@@ -1,4 +1,4 @@
-//! Requests about batches (groups of executions with counters and follow-ups), chains of schedules, and hosts.
+//! Client methods for batches (groups of executions with counters and follow-up jobs), chains of schedules, and hosts.
 
 use serde::Serialize;
 
@@ -7,13 +7,13 @@ use super::{Answer, Call, Client, Error, Items, Method, V1, segment};
 use punctual_wire::v1::SubmitBatchResult;
 use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, Page};
 
-/// Which batches a list shows.
+/// Filter and paging options for listing batches.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BatchFilter {
     /// A state, or several separated by commas.
     pub state: Option<String>,
-    /// Only the runs of this schedule on every host.
+    /// Lists only the batches that this schedule created to run its job on every host.
     pub schedule: Option<String>,
     /// Only batches with this label: `name=value`, or `name` for any value.
     pub label: Option<String>,
@@ -30,7 +30,7 @@ pub enum ChainRun {
     /// The latest run of the chain's first schedule.
     #[default]
     Latest,
-    /// The run for this nominal time.
+    /// The run for this scheduled time.
     At(Instant),
     /// The run that this execution belongs to.
     Of(String),
@@ -47,11 +47,11 @@ impl Client {
         answer.require(has_id, "a batch id")
     }
 
-    /// Creates an empty batch; `body` is a [`punctual_wire::CreateBatch`] or JSON of that form. Add its members with
+    /// Creates an empty batch. `body` is a [`punctual_wire::CreateBatch`] or JSON of that form. Add its members with
     /// [`V1::add_to_batch`], then call [`Client::seal_batch`].
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 429 `quota_exceeded`.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 429 `quota_exceeded`.
     pub async fn create_batch<B: Serialize + ?Sized + Sync>(
         &self,
         body: &B,

@@ -1,10 +1,10 @@
-//! Combines concurrent single submissions into batch requests.
+//! Combines concurrent single submissions into batch requests. Each caller still handles its own retries and deadline.
 //!
-//! Callers: [`Client::call`], once for each try of a submission; retries and deadlines stay with the caller. Invariants:
-//! 1. At most [`LANES`] requests are in flight. A submission that finds a free lane is sent at once, alone; the others wait
-//!    for the next free lane and share it.
-//! 2. An item keeps its idempotency key whether it travels alone or in a batch, so it is never stored twice.
-//! 3. Whenever a batch gives an item no clear result, the item is sent alone.
+//! Invariants:
+//! 1. At most [`REQUEST_SLOTS`] requests are in flight. A submission that finds a free slot is sent at once, alone. The
+//!    others wait for the next free slot and share one request.
+//! 2. An item keeps its idempotency key whether it is sent alone or in a batch, so it is never stored twice.
+//! 3. If a batch response has no clear result for an item, the item is sent again alone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use super::call::Verdict;
 use super::{Call, Client, Response, TransportError};
 use punctual_wire::{Json, Problem};
 
-/// With two, one batch fills while the other is written.
+/// Maximum number of requests in flight. With two, one batch can fill while the server writes the other.
 const LANES: usize = 2;
 const BATCH_ITEMS: usize = 500;
-/// Far below the limit of a request body.
+/// Size at which a batch is full. It is far below the server's limit for a request body.
 const BATCH_BYTES: usize = 1 << 20;
-/// How long submissions go alone after a server has shown that it is too old. It may be upgraded meanwhile.
+/// How long batching stays off after a server turns out to be too old for it. The server may be upgraded meanwhile.
 const OLD_SERVER_FOR: Duration = Duration::from_secs(300);
 
-/// The submissions of one client and its clones.
+/// The queue of waiting submissions, shared by a client and its clones.
 #[derive(Default)]
 pub(super) struct Batcher(Mutex<State>);
 
@@ -39,15 +39,15 @@ struct State {
 }
 
 struct Item {
-    /// The caller owns the request, so one that has given up holds no memory here.
+    /// A weak reference, so that the request's memory is freed if its caller gives up.
     call: std::sync::Weak<Call>,
-    /// Dropped without a value: send it alone.
+    /// Delivers the server's index and the outcome. Dropping the sender tells the caller to send the item alone.
     result: oneshot::Sender<(usize, Verdict)>,
 }
 
 type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, Verdict)>)>;
 
-/// The right to have one request in flight. On drop it passes to the waiting items, also if its holder was cancelled.
+/// A permit for one request in flight. When dropped, it passes to the waiting items, even if its holder was cancelled.
 struct Lane {
     client: Client,
     batcher: Arc<Batcher>,
@@ -78,7 +78,7 @@ impl Drop for Lane {
 }
 
 impl Client {
-    /// One try of a submission, alone or in a batch.
+    /// Sends a submission once, alone or in a batch, without retrying.
     pub(super) async fn batched_try(
         &self,
         batcher: &Arc<Batcher>,
@@ -141,7 +141,7 @@ impl Lane {
                     self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
                 }
             }
-            // The server is away or busy: each caller retries as it would alone.
+            // The server is unreachable or busy. Each caller retries as it would without batching.
             failed => {
                 for (call, result) in batch {
                     let verdict = call.judge(&server, failed.clone());
@@ -152,7 +152,7 @@ impl Lane {
                             ..
                         }
                     ) {
-                        // Before the next batch is sent.
+                        // Switch servers now, so that the next batch does not go to the failed one.
                         client.servers.leave(at);
                     }
                     let _caller_gone = result.send((at, verdict));
@@ -223,7 +223,7 @@ struct Results {
     items: Vec<ItemResult>,
 }
 
-/// The execution stays raw, so that its caller gets the text that it would have got alone.
+/// One item of a batch response. The execution stays raw JSON, so the caller gets the same text as without batching.
 #[derive(Deserialize)]
 struct ItemResult {
     execution_id: Option<String>,
@@ -246,10 +246,11 @@ fn distribute(batch: Batch, response: &Response, (at, server): (usize, &str)) {
     }
 }
 
-/// The response that the item would have had alone; `None` if the batch cannot tell.
+/// Builds the response that the item would have got as a single request. Returns `None` if the batch response lacks the
+/// information.
 fn as_if_alone(call: &Call, item: ItemResult, batch: &Response) -> Option<Response> {
     let body = match (item.result.problem, item.execution) {
-        // Its pointers are those of the batch.
+        // The errors' JSON pointers refer to the batch body, so they would be wrong for the caller.
         (Some(problem), _) if !problem.errors.is_empty() => return None,
         (Some(problem), _) => serde_json::to_string(&problem).ok()?,
         (None, Some(execution)) => execution.text().to_owned(),

@@ -1,4 +1,4 @@
-//! Calls on brakes.
+//! Client methods for circuit breakers, which the API calls brakes.
 
 use serde::Serialize;
 
@@ -6,14 +6,14 @@ use super::lists::paged;
 use super::{Answer, Client, Error, Method, segment};
 use punctual_wire::{Brake, Page};
 
-/// What a brake watches.
+/// The set of jobs that a circuit breaker watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrakeOf<'a> {
-    /// All work of a queue.
+    /// All jobs in a queue.
     Queue(&'a str),
-    /// All work of a kind, in every queue.
+    /// All jobs of one kind, in every queue.
     Kind(&'a str),
-    /// All work with a concurrency key of the client's tenant.
+    /// All jobs of the client's tenant that have this concurrency key.
     Key(&'a str),
 }
 
@@ -26,7 +26,7 @@ impl Client {
         }
     }
 
-    /// Sets a brake; `body` is a [`Brake`] or JSON of that form.
+    /// Configures a circuit breaker. `body` is a [`Brake`] or JSON of that form.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`; 404 `queue_not_found`.
@@ -39,7 +39,7 @@ impl Client {
             .await
     }
 
-    /// Reads a brake; without one the mode is `off`.
+    /// Reads a circuit breaker. If none is configured, the mode is `off`.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.
@@ -47,7 +47,7 @@ impl Client {
         self.read(self.brake_path(of)).await
     }
 
-    /// One page of the brakes that are not off.
+    /// Lists one page of the circuit breakers whose mode is not `off`.
     ///
     /// # Errors
     /// As [`Client::call`].

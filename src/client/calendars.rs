@@ -1,4 +1,4 @@
-//! Calls on calendars and zone data, and the forecast.
+//! Client methods for calendars, time zone data and the forecast of scheduled runs.
 
 use serde::Serialize;
 
@@ -12,7 +12,8 @@ impl Client {
         self.tenant_path(&format!("calendars/{}{rest}", segment(name)))
     }
 
-    /// Creates or replaces a calendar; `body` is a [`Calendar`] or JSON of that form. A dry run lists what would move, from `cursor` on.
+    /// Creates or replaces a calendar. `body` is a [`Calendar`] or JSON of that form. A dry run lists the runs whose
+    /// times would change, starting at `cursor`.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`; 412 `revision_mismatch` when the body has another revision.
@@ -31,7 +32,7 @@ impl Client {
         .await
     }
 
-    /// Reads a calendar, and how many schedules name it.
+    /// Reads a calendar and the number of schedules that use it.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `calendar_not_found`.
@@ -60,7 +61,7 @@ impl Client {
             .await
     }
 
-    /// Deletes a calendar that no schedule names.
+    /// Deletes a calendar that no schedule uses.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `calendar_not_found`; 409 `calendar_in_use`.
@@ -69,7 +70,7 @@ impl Client {
             .await
     }
 
-    /// Which zone data is active.
+    /// Reads which version of the time zone data is active.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -77,7 +78,7 @@ impl Client {
         self.call(Call::new(Method::Get, "/v1/tzdata")).await
     }
 
-    /// Activates zone data. A dry run lists what would move, from `cursor` on.
+    /// Activates new time zone data. A dry run lists the runs whose times would change, starting at `cursor`.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`.
@@ -95,7 +96,8 @@ impl Client {
         .await
     }
 
-    /// Occurrences by minute; by default for a day from now, of all tenants and queues that the caller reaches.
+    /// Forecasts the number of scheduled runs per minute. By default, it covers the next 24 hours, and all tenants and
+    /// queues that the caller may access.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`.
@@ -115,7 +117,7 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// One page of the schedules that name a calendar.
+    /// Lists one page of the schedules that use a calendar.
     ///
     /// # Errors
     /// As [`Client::call`].

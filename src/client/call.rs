@@ -1,6 +1,6 @@
-//! One call: what is sent, how its answer is judged, what the caller gets.
+//! Builds an API request, classifies its response, and parses the result for the caller.
 //!
-//! Callers: `client`. Invariant: whether a call may be repeated is decided here and nowhere else.
+//! Invariant: only this module decides whether a request may be retried.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,23 +17,23 @@ use super::segment;
 use super::transport::{Request, Response, TransportError};
 use punctual_wire::{Problem, Warning};
 
-/// The methods of the API.
+/// The HTTP methods that the API uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// Reads.
+    /// Reads an object.
     Get,
-    /// Creates or replaces.
+    /// Creates or replaces an object.
     Put,
-    /// Changes the fields that it names.
+    /// Changes the given fields of an object.
     Patch,
-    /// Creates or acts.
+    /// Creates an object or performs an action.
     Post,
-    /// Deletes.
+    /// Deletes an object.
     Delete,
 }
 
 impl Method {
-    /// The word on the wire.
+    /// The method's name in HTTP, such as `GET`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -46,7 +46,7 @@ impl Method {
     }
 }
 
-/// A call to send. The idempotency key of a POST is drawn when it is made, so every repeat carries the same.
+/// An API request. A POST gets its idempotency key when it is created, so every retry uses the same key.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) method: Method,
@@ -54,16 +54,16 @@ pub struct Call {
     query: Vec<(&'static str, String)>,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Option<Vec<u8>>,
-    /// A single submission that may travel in a batch with concurrent ones.
+    /// Whether this is a single submission that may be batched with concurrent ones.
     pub(super) is_batchable: bool,
-    /// How long the server was asked to wait before it answers.
+    /// How long the server may hold the request before responding, as in a long poll.
     pub wait: Duration,
-    /// Longest time for one try beside the wait, when shorter than the client's own.
+    /// Timeout for one attempt, not counting `wait`. It applies only if it is shorter than the client's own timeout.
     pub limit: Option<Duration>,
 }
 
 impl Call {
-    /// A call; a POST gets an idempotency key.
+    /// Creates a request. A POST gets a random idempotency key.
     #[must_use]
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let mut headers = Vec::new();
@@ -82,7 +82,8 @@ impl Call {
         }
     }
 
-    /// A POST that is repeatable without a key: the worker's calls.
+    /// Creates a POST without an idempotency key, for endpoints that are always safe to retry, such as those for
+    /// workers.
     #[must_use]
     pub fn repeatable_post(path: impl Into<String>) -> Self {
         let mut call = Self::new(Method::Post, path);
@@ -93,7 +94,7 @@ impl Call {
     /// Adds a JSON body.
     ///
     /// # Errors
-    /// [`Error::Settings`] when the value cannot be JSON.
+    /// [`Error::Settings`] when the value cannot be serialised as JSON.
     pub fn json<B: Serialize + ?Sized>(mut self, body: &B) -> Result<Self, Error> {
         let bytes = serde_json::to_vec(body).map_err(|e| {
             Error::Settings(format!(
@@ -123,22 +124,22 @@ impl Call {
         self
     }
 
-    /// Says how long the server is asked to wait.
+    /// Extends the timeouts by `wait`, the time for which the server may hold the request.
     #[must_use]
     pub const fn waiting(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Bounds one try, beside the wait.
+    /// Sets the timeout for one attempt, not counting the server's wait.
     #[must_use]
     pub const fn within(mut self, limit: Duration) -> Self {
         self.limit = Some(limit);
         self
     }
 
-    /// Whether it is job traffic, which every node would forward to the leader. Other requests may be about the node that
-    /// the caller named.
+    /// Whether the request is about jobs, so that any node would forward it to the leader. Other requests may be about
+    /// the specific node that the caller chose.
     pub(super) fn is_for_leader(&self) -> bool {
         const PATHS: [&str; 3] = ["/v1/tenants/", "/v1/queues/", "/v1/leases"];
         PATHS.iter().any(|path| self.path.starts_with(path))
@@ -183,12 +184,12 @@ impl Call {
         }
         let problem = problem_of(server, &response);
         let busy = matches!(response.status, 429 | 502 | 503 | 504);
-        // The first sending of the same key is still at work: its answer will be there in a moment.
+        // An earlier request with the same idempotency key is still in progress. Its result will be ready shortly.
         let under_way = response.status == 409 && problem.code.starts_with("idempotency");
         if !busy && !under_way {
             return Verdict::Refused(Error::Problem(Box::new(problem)));
         }
-        // A change of leader is over long before the one second that is the least a header can say.
+        // Ignore `Retry-After` during a leader change, which takes much less than the header's minimum of one second.
         let is_brief = matches!(
             problem.code.as_str(),
             "stopping" | "no_leader" | "outcome_unknown"
@@ -205,25 +206,26 @@ impl Call {
                 Error::Problem(Box::new(problem))
             },
             retry_after,
-            // Too much load is the leader's; another way in does not help.
+            // A 429 means that the leader is overloaded, so going through another node does not help.
             elsewhere: busy && response.status != 429,
         }
     }
 }
 
-/// What to do after one try.
+/// The outcome of sending a request once: success, a permanent error, or an error to retry.
 pub(super) enum Verdict {
     Done(Response),
     Refused(Error),
     Again {
         error: Error,
         retry_after: Option<Duration>,
-        /// Try another server next.
+        /// Whether the retry should go to another server.
         elsewhere: bool,
     },
 }
 
-/// Redirects are not followed, because they would carry the token elsewhere. The request has not been carried out.
+/// Builds the error for a redirect. Redirects are not followed, because that would send the token to another address.
+/// The request has not been executed.
 fn redirected(server: &str, response: &Response) -> Error {
     let to = response.header("location").unwrap_or("another address");
     let to: String = to.chars().take_while(|c| *c != '?').take(200).collect();
@@ -266,28 +268,28 @@ fn describe(problem: &Problem) -> String {
     format!("{} {}: {what}", problem.status, problem.code)
 }
 
-/// What the server answered to a call that it did not refuse.
+/// A successful response from the server.
 #[derive(Clone, Debug)]
 pub struct Answer<T> {
-    /// The body, as the type that was asked for.
+    /// The parsed body.
     pub value: T,
-    /// The body as it was sent, for programs that want all of it.
+    /// The raw body, including any fields that `T` lacks.
     pub text: String,
     /// The HTTP status, 200 to 299.
     pub status: u16,
-    /// Revision of the object (`ETag`), for a condition of a later write.
+    /// The object's revision (`ETag`), for use in a later conditional write.
     pub revision: Option<String>,
-    /// What a write did: `created`, `updated`, `unchanged`, `existing`, `replaced` or `deleted`.
+    /// The effect of a write: `created`, `updated`, `unchanged`, `existing`, `replaced` or `deleted`.
     pub outcome: Option<String>,
-    /// Log index of the write, or the one that the read has seen.
+    /// The Raft log index of the write, or of the state that the read saw.
     pub log_index: Option<u64>,
-    /// The answer is that of an earlier sending with the same idempotency key.
+    /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub replayed: bool,
 }
 
 impl<T> Answer<T> {
-    /// Warnings that came with a saved execution or circuit breaker, such as an HTTP job that cannot be delivered. Those of a
-    /// schedule are in its status.
+    /// Returns the warnings about a saved execution or circuit breaker, such as an HTTP job that cannot be delivered. A
+    /// schedule's warnings are in its status instead.
     #[must_use]
     pub fn warnings(&self) -> Vec<Warning> {
         #[derive(serde::Deserialize)]
@@ -297,7 +299,7 @@ impl<T> Answer<T> {
         serde_json::from_str::<Warned>(&self.text).map_or_else(|_| Vec::new(), |body| body.warnings)
     }
 
-    /// The same response with its body converted.
+    /// Converts the parsed body, and keeps the rest of the response.
     pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Answer<U> {
         Answer {
             value: convert(self.value),
@@ -310,7 +312,8 @@ impl<T> Answer<T> {
         }
     }
 
-    /// Most fields have defaults, so any JSON object parses. This rejects one that lacks what Punctual always sends.
+    /// Fails unless `is_there` confirms that the response has a field that Punctual always sends. This check is needed
+    /// because most fields have defaults, so any JSON object parses.
     pub(super) fn require(self, is_there: bool, what: &str) -> Result<Self, Error> {
         match is_there {
             true => Ok(self),
@@ -323,7 +326,7 @@ impl<T> Answer<T> {
 }
 
 impl<T: DeserializeOwned> Answer<T> {
-    /// Adds the enum values that this version does not know to `unknown`.
+    /// Parses a response. Enum values that this client version does not know are added to `unknown`.
     pub(super) fn read(
         response: &Response,
         unknown: &Mutex<BTreeSet<UnknownValue>>,
@@ -334,7 +337,7 @@ impl<T: DeserializeOwned> Answer<T> {
         };
         let text = String::from_utf8(response.body.clone())
             .map_err(|e| unreadable(format!("it is not valid UTF-8: {e}")))?;
-        // 204 and an empty 200 read as null, which `()` and `Option` take.
+        // Treat an empty body (200 or 204) as `null`, which parses as `()` or `Option`.
         let source = if text.trim().is_empty() {
             "null"
         } else {

@@ -1,4 +1,4 @@
-//! Requests about channels, and about the notification settings of tenants and queues.
+//! Client methods for notification channels, and for the notification settings of tenants and queues.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Client {
             .await
     }
 
-    /// Reads a channel, and whether it delivers.
+    /// Reads a channel and its delivery status.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `channel_not_found`.
@@ -70,7 +70,7 @@ impl Client {
         self.call(call.waiting(TEST_WAIT)).await
     }
 
-    /// Names the channels that hear about all jobs of a tenant. The default [`Notify`] removes them.
+    /// Sets the channels that are notified about all jobs of a tenant. Passing the default [`Notify`] removes them.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`; 422 `invalid_request` when a channel does not exist.
@@ -83,7 +83,7 @@ impl Client {
         self.call(Self::with_body(Method::Put, path, notify)?).await
     }
 
-    /// Names the channels that hear about all jobs in a queue. The default [`Notify`] removes them.
+    /// Sets the channels that are notified about all jobs in a queue. Passing the default [`Notify`] removes them.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`; 422 `invalid_request` when a channel does not exist.

@@ -1,4 +1,4 @@
-//! Calls on the cluster.
+//! Client methods for cluster status, membership, leadership and backups.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use punctual_wire::{
     AddMember, Cluster, LeaderClock, Member, Overview, TransferLeadership, Transferred,
 };
 
-/// A new member first gets the whole log or a snapshot.
+/// Extra timeout for membership changes, because a new member must first receive the whole log or a snapshot.
 const MEMBER_WAIT: Duration = Duration::from_secs(300);
-/// A backup begins when everything in the node's memory is on its disk.
+/// Timeout for the start of a backup, because the node first flushes its memory to disk.
 const BACKUP_WAIT: Duration = Duration::from_secs(60);
 
-/// A backup on its way: a tar archive.
+/// A backup download in progress. The content is a tar archive.
 pub struct Backup {
-    /// Bytes in all, as far as the server says.
+    /// Total size in bytes, if the server reported it.
     pub total: Option<u64>,
     server: String,
     body: Body,
 }
 
 impl Backup {
-    /// The next piece; `None` when all of it came.
+    /// Returns the next chunk, or `None` when the download is complete.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when it broke off: what came is no backup, and has to be asked for again.
+    /// [`Error::Unavailable`] when the download was interrupted. The partial data is unusable, so request a new backup.
     pub async fn piece(&mut self) -> Result<Option<bytes::Bytes>, Error> {
         let piece = self.body.next().await.transpose();
         piece.map_err(|cause| Error::Unavailable {
@@ -40,8 +40,8 @@ impl Backup {
 }
 
 impl Client {
-    /// The cluster as the answering node sees it, also when that node is cut off from all others: then it is needed
-    /// most.
+    /// Reads the cluster's status as the responding node sees it. This works even if that node is cut off from all
+    /// others, which is when the status is needed most.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -50,7 +50,7 @@ impl Client {
         self.call(call.query("consistency", Some("stale"))).await
     }
 
-    /// What needs somebody, and the last hour.
+    /// Reads the problems that need attention, and a summary of the last hour.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -58,30 +58,32 @@ impl Client {
         self.call(Call::new(Method::Get, "/v1/overview")).await
     }
 
-    /// Adds an empty node that was started with `join`; answers when it votes.
+    /// Adds an empty node that was started with `join`. Returns once the node is a voter.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 409 `membership_refused` when the node cannot be reached or its number was used before;
-    /// `membership_in_progress`; `member_behind` when it needs longer to catch up: ask again.
+    /// [`Error::Problem`]: 409 `membership_refused` when the node cannot be reached or its id was used before;
+    /// `membership_in_progress`; `member_behind` when the node needs more time to catch up, so the request should be
+    /// repeated.
     pub async fn add_member(&self, body: &AddMember) -> Result<Answer<Member>, Error> {
         let call = Self::with_body(Method::Post, "/v1/cluster/members".into(), body)?;
         self.call(call.waiting(MEMBER_WAIT)).await
     }
 
-    /// Removes a node, dead or alive. Its number is never used again.
+    /// Removes a node, whether or not it is running. Its id is never used again.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 409 `membership_refused` when the rest could not go on; `membership_in_progress`.
+    /// [`Error::Problem`]: 409 `membership_refused` when the remaining nodes could not keep the cluster running;
+    /// `membership_in_progress`.
     pub async fn remove_member(&self, node: u64) -> Result<Answer<serde_json::Value>, Error> {
         let path = format!("/v1/cluster/members/{}:remove", segment(&node.to_string()));
         self.call(Call::new(Method::Post, path).waiting(MEMBER_WAIT))
             .await
     }
 
-    /// Hands leadership to another node.
+    /// Transfers leadership to another node.
     ///
     /// # Errors
-    /// [`Error::Problem`] when the target is no voter or too far behind.
+    /// [`Error::Problem`] when the target is not a voter, or is too far behind.
     pub async fn transfer_leadership(
         &self,
         body: &TransferLeadership,
@@ -90,7 +92,7 @@ impl Client {
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
-    /// Vouches for the leader's wall clock as it is now.
+    /// Confirms that the leader's current wall clock is correct.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -99,7 +101,7 @@ impl Client {
             .await
     }
 
-    /// Takes a snapshot on the answering node.
+    /// Takes a snapshot on the node that receives the request.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -108,7 +110,7 @@ impl Client {
             .await
     }
 
-    /// Asks for a backup; each server of the list is asked once.
+    /// Starts downloading a backup. Each configured server is tried at most once.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -117,7 +119,7 @@ impl Client {
             .await
     }
 
-    /// Some entries of a node's log from index `from` on, in the node's own format.
+    /// Downloads some entries of a node's Raft log, starting at index `from`, in the node's own format.
     ///
     /// # Errors
     /// As [`Client::call`].

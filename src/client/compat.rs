@@ -1,4 +1,5 @@
-//! The methods of releases 0.1.0 and 0.2.0 whose types cannot gain fields. Each stands for a method of [`V1`](crate::V1).
+//! Keeps the client methods of releases 0.1.0 and 0.2.0, whose types cannot gain fields. Each corresponds to a method
+//! of [`V1`](crate::V1).
 //!
 //! Do not add methods here. The CLI does not use them.
 
@@ -221,7 +222,7 @@ fn with_grants(body: &Extended<CreateToken, TokenGrants>) -> v1::CreateToken {
     flat
 }
 
-/// The same response, parsed as another type.
+/// Parses the response's body again, as another type.
 fn reread<T, U: DeserializeOwned>(answer: Answer<T>) -> Result<Answer<U>, Error> {
     match parse(&answer.text) {
         Ok(value) => Ok(answer.map(|_| value)),

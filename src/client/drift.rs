@@ -1,4 +1,5 @@
-//! Calls of operators on providers, and on the health of resources. They fail as [`Client::call`] does.
+//! Client methods for operators to inspect providers and the health of managed resources. They return the same errors
+//! as [`Client::call`].
 
 use std::time::Duration;
 
@@ -7,14 +8,15 @@ use super::{Answer, Call, Client, Error, Method, V1, segment};
 use punctual_wire::v1::{ControlSummary, Execution, Plan, ProviderJob, ResourceHealth};
 use punctual_wire::{Overlap, Page, ProviderInstance, SteerResource, TriggerSchedule, system};
 
-/// Which health rows are listed.
+/// Filter for listing the health of resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DriftFilter<'a> {
-    /// Only of this collection.
+    /// Only resources in this collection.
     pub collection: Option<&'a str>,
-    /// Only at this provider.
+    /// Only resources at this provider.
     pub provider: Option<&'a str>,
-    /// A [`SyncState`](punctual_wire::SyncState), or `all`; `None`: all that are not `in_sync`.
+    /// Only resources in this [`SyncState`](punctual_wire::SyncState), or `all`. `None` selects every state except
+    /// `in_sync`.
     pub sync: Option<&'a str>,
 }
 
@@ -49,7 +51,7 @@ impl V1<'_> {
     ) -> Result<Answer<Execution>, Error> {
         let mut client = self.client.clone();
         system::TENANT.clone_into(&mut client.options.tenant);
-        // One that is under way may have begun before the change that the caller wants found.
+        // Allow overlap, because a running scan may have started before the change that the caller wants to detect.
         let body = TriggerSchedule {
             overlap: Some(Overlap::Allow),
             ..TriggerSchedule::default()
@@ -64,7 +66,7 @@ impl V1<'_> {
             .await
     }
 
-    /// One page of health rows, by kind and name.
+    /// Lists the health of one page of resources, ordered by kind and name.
     pub async fn list_drift(
         self,
         filter: DriftFilter<'_>,
@@ -78,12 +80,12 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
-    /// Resources by state, backlog, ages, denials and providers.
+    /// Reads a summary of the control plane: resource counts by state, backlog, ages, policy denials and providers.
     pub async fn get_control_summary(self) -> Result<Answer<ControlSummary>, Error> {
         self.client.read("/v1/drift:summary".to_owned()).await
     }
 
-    /// Whether a resource is as its manifest says, and what to do if not.
+    /// Reads whether a resource matches its manifest, and what to do if it does not.
     pub async fn get_resource_health(
         self,
         resource: &str,
@@ -93,7 +95,8 @@ impl V1<'_> {
             .await
     }
 
-    /// Observes, repairs or pauses a resource, or decides about its operation.
+    /// Applies an operator's action to a resource: observe it again, repair it, pause it, or resolve its pending
+    /// operation.
     pub async fn steer_resource(
         self,
         resource: &str,
@@ -105,7 +108,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Stores a plan that makes what was observed the desired state.
+    /// Stores a plan that adopts the resource's observed state as its desired state.
     pub async fn accept_drift(self, resource: &str) -> Result<Answer<Plan>, Error> {
         let path = format!("/v1/resources/{}:accept", segment(resource));
         self.client.call(Call::repeatable_post(&path)).await

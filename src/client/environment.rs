@@ -1,4 +1,4 @@
-//! A client that is configured by the same environment variables as the CLI.
+//! Configures a client from the same environment variables as the CLI.
 
 use std::io;
 
@@ -56,7 +56,7 @@ impl Options {
     }
 }
 
-/// Names the source of a value in its error.
+/// Prefixes a read or parse error with `source`, which says where the value came from.
 fn from<T>(source: &str, read: io::Result<Result<T, Error>>) -> Result<T, Error> {
     let parsed = read.map_err(|why| Error::Settings(format!("{source} cannot be read: {why}")))?;
     parsed.map_err(|why| Error::Settings(format!("{source} {why}")))

@@ -1,41 +1,41 @@
-//! Why a call has no answer.
+//! Defines the error type for failed API requests.
 
 use std::time::Duration;
 
 use punctual_wire::Problem;
 
-/// A call that failed.
+/// The reason why a request failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// What the caller gave cannot be used; nothing was sent.
+    /// The caller's settings or arguments are invalid. Nothing was sent.
     #[error("{0}")]
     Settings(String),
-    /// The server refused the call; the problem says why and what to do.
+    /// The server rejected the request. The `Problem` gives the cause and the fix.
     #[error("{}: {}", .0.code, .0.detail)]
     Problem(Box<Problem>),
-    /// No server answered, or every answer was 429 or 503. A write may or may not have happened; the same call may
-    /// be repeated.
+    /// No server responded, or every response was 429 or 503. A write may or may not have happened. The same request
+    /// can be retried.
     #[error("{server}: {cause}")]
     Unavailable {
         /// The server tried last.
         server: String,
-        /// Why there was no answer, or what the last one said.
+        /// The connection error, or the message of the last response.
         cause: String,
-        /// When the server wants to be asked again.
+        /// How long the server asked the client to wait before retrying.
         retry_after: Option<Duration>,
     },
-    /// An answer that is not of the expected form.
+    /// The response does not have the expected format.
     #[error("the server's response (HTTP {status}) cannot be read: {detail}")]
     Unreadable {
-        /// Its HTTP status.
+        /// The response's HTTP status.
         status: u16,
-        /// What does not fit.
+        /// Why the response could not be parsed.
         detail: String,
     },
 }
 
 impl Error {
-    /// Whether the same call may succeed later.
+    /// Whether the same request may succeed later.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
@@ -48,7 +48,7 @@ impl Error {
     /// Whether the response came from something other than Punctual, such as a proxy or a login page.
     pub(crate) fn is_foreign(&self) -> bool {
         match self {
-            // A gateway's JSON may have a `code`, but Punctual's also repeats the status.
+            // A gateway's JSON error may also have a `code`, but Punctual's errors always have a `status` field too.
             Self::Problem(problem) => {
                 problem.status == 0
                     || matches!(problem.code.as_str(), "not_punctual" | "redirected")
@@ -58,7 +58,7 @@ impl Error {
         }
     }
 
-    /// When the server wants to be asked again.
+    /// How long the server asked the client to wait before retrying.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -67,7 +67,7 @@ impl Error {
         }
     }
 
-    /// The HTTP status of a refusal.
+    /// The HTTP status, if the request was rejected or its response was unreadable.
     #[must_use]
     pub fn status(&self) -> Option<u16> {
         match self {

@@ -1,4 +1,4 @@
-//! Calls on executions.
+//! Client methods for submitting, reading and managing executions.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use punctual_wire::{
     Reschedule, RetryNow,
 };
 
-/// Longest wait that one read asks for; longer waits are several reads.
+/// Maximum time that one read asks the server to wait. A longer wait takes several requests.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Which executions a list shows.
+/// Filter for listing executions.
 #[derive(Clone, Debug, Default)]
 pub struct ExecutionFilter {
     /// Only executions of the schedule of this name.
     pub schedule: Option<String>,
     /// Only dead letters of this group.
     pub group: Option<String>,
-    /// Only executions that this operation made.
+    /// Only executions that this bulk operation created.
     pub operation: Option<String>,
     /// Only executions that were due at or after this instant.
     pub due_from: Option<Instant>,
@@ -33,7 +33,7 @@ pub struct ExecutionFilter {
     pub finished_to: Option<Instant>,
     /// Only ids that begin with this.
     pub prefix: Option<String>,
-    /// What lists of schedules and of executions share.
+    /// The filter and paging options that also apply to lists of schedules.
     pub list: ListFilter,
 }
 
@@ -42,7 +42,7 @@ impl Client {
         self.tenant_path(&format!("executions/{}{rest}", segment(execution)))
     }
 
-    /// Submits one execution and answers only its id, which costs the server less.
+    /// Submits one execution and returns only its id, which is cheaper for the server.
     ///
     /// # Errors
     /// As [`V1::submit_execution`].
@@ -58,7 +58,7 @@ impl Client {
         Ok(made.value.execution_id)
     }
 
-    /// How many dead letters failed alike, and since when.
+    /// Groups dead letters by similar failure, with each group's count and earliest time.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -66,7 +66,7 @@ impl Client {
         self.read(self.tenant_path("dead-letters/groups")).await
     }
 
-    /// What an execution waits for.
+    /// Explains what an execution is waiting for.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `execution_not_found`.
@@ -74,8 +74,8 @@ impl Client {
         self.read(self.execution_path(execution, ":explain")).await
     }
 
-    /// Asks for an execution to be cancelled. One that is leased goes on until its worker has been told, unless
-    /// `body.mode` is `now`.
+    /// Requests the cancellation of an execution. A running execution continues until its worker has been notified,
+    /// unless `body.mode` is `now`.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `execution_not_found`.
@@ -88,10 +88,10 @@ impl Client {
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
-    /// Deletes a final execution from history.
+    /// Deletes a finished execution from history.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 404 `execution_not_found`; 409 `not_final` while it is open.
+    /// [`Error::Problem`]: 404 `execution_not_found`; 409 `not_final` if the execution has not finished.
     pub async fn delete_execution(
         &self,
         execution: &str,
@@ -105,14 +105,14 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Submits work; `body` is a [`punctual_wire::SubmitExecution`] or JSON of that form. With `dry_run` nothing
-    /// changes, and the answer is what the write would answer.
+    /// Submits a job. `body` is a [`punctual_wire::SubmitExecution`] or JSON of that form. With `dry_run`, nothing is
+    /// stored, and the response shows what would happen.
     ///
     /// Concurrent submissions of a client and its clones share batch requests; a lone one is sent at once.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 409 `id_conflict` or
-    /// `unique_key_held`, with its holder in `blocker`; 429 `quota_exceeded`.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 409 `id_conflict` or `unique_key_held`,
+    /// with its holder in `blocker`; 429 `quota_exceeded`.
     pub async fn submit_execution<B: Serialize + ?Sized + Sync>(
         self,
         body: &B,
@@ -132,8 +132,8 @@ impl V1<'_> {
         made.require(has_id, "an execution id")
     }
 
-    /// [`V1::submit_execution`] for a `body` with a unique key and no other `on_conflict` than `buffer_one`.
-    /// It replaces the execution with its key that has not started, so the latest payload runs next.
+    /// Like [`V1::submit_execution`], but replaces a waiting execution that has the same unique key, so that the latest
+    /// payload runs next. `body` must have a unique key, and its `on_conflict` must be unset or `buffer_one`.
     ///
     /// # Errors
     /// As [`V1::submit_execution`].
@@ -149,10 +149,10 @@ impl V1<'_> {
             .await
     }
 
-    /// Submits up to 1,000 executions. Each is accepted or refused on its own, and the answers are in the same order.
+    /// Submits up to 1,000 executions. Each is accepted or rejected on its own, and the results are in the same order.
     ///
     /// # Errors
-    /// [`Error::Problem`] when the batch as a whole is refused; a refused item says so in its own result.
+    /// [`Error::Problem`] when the whole request is rejected. A rejected item has its error in its own result.
     pub async fn submit_executions<B: Serialize + Sync>(
         self,
         items: &[B],
@@ -164,8 +164,8 @@ impl V1<'_> {
         results.require(is_whole, "a result for each item")
     }
 
-    /// Reads an execution with its attempts. With a `wait`, answers when the execution is final, or after that time
-    /// as it is then.
+    /// Reads an execution with its attempts. If `wait` is not zero, the server responds when the execution finishes or
+    /// that time has passed, whichever comes first.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `execution_not_found`.
@@ -182,7 +182,7 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
-    /// One page of executions: open ones first, then final ones.
+    /// Lists one page of executions, with unfinished ones before finished ones.
     ///
     /// # Errors
     /// [`Error::Problem`]: 400 `invalid_parameter` for a filter that is not known, `invalid_cursor` for a cursor of
@@ -218,7 +218,8 @@ impl V1<'_> {
             .await
     }
 
-    /// Runs a dead letter again, as a new execution. One that was replayed answers with that replay, unless `body.force`.
+    /// Runs a dead letter again, as a new execution. If it was already replayed, this returns the earlier replay,
+    /// unless `body.force` is set.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `execution_not_found`; 409 `not_dead_lettered`.
@@ -233,7 +234,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Ends a backoff or delay early. An execution that may run already, or does, stays as it is.
+    /// Ends a backoff or delay early. An execution that is already ready or running is unchanged.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `execution_not_found`; 409 `already_final`.
@@ -263,10 +264,11 @@ impl V1<'_> {
             .await
     }
 
-    /// Deletes up to 1,000 dead letters, each on its own; the answers are in the same order.
+    /// Deletes up to 1,000 dead letters, each on its own. The results are in the same order.
     ///
     /// # Errors
-    /// [`Error::Problem`] when the call as a whole is refused; an id that is no dead letter says so in its own result.
+    /// [`Error::Problem`] when the whole request is rejected. An id that is not a dead letter has its error in its own
+    /// result.
     pub async fn discard_dead_letters(
         self,
         body: &DeadLetterChoice,
@@ -277,7 +279,8 @@ impl V1<'_> {
             .await
     }
 
-    /// Runs dead letters again: by id, each with a result of its own, or by filter, as an operation.
+    /// Runs dead letters again. Selecting them by id gives one result per id. Selecting them by filter starts a bulk
+    /// operation.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`.

@@ -1,20 +1,20 @@
-//! Calls on the change feed.
+//! Client methods for configuring and reading the change feed.
 
 use std::time::Duration;
 
 use super::{Answer, Call, Client, Error, Method};
 use punctual_wire::{Feed, FeedEvents, limits};
 
-/// Which events a consumer wants; `None`: all.
+/// Filter for change feed events. A field that is `None` matches every event.
 #[derive(Clone, Debug, Default)]
 pub struct EventFilter {
-    /// Only of this tenant.
+    /// Only events of this tenant.
     pub tenant: Option<String>,
     /// An action (`execution.succeeded`) or a kind of object (`schedule`), or several separated by commas.
     pub action: Option<String>,
-    /// Only work of this queue.
+    /// Only events about jobs in this queue.
     pub queue: Option<String>,
-    /// Only work of this kind.
+    /// Only events about jobs of this kind.
     pub kind: Option<String>,
 }
 
@@ -36,10 +36,11 @@ impl Client {
             .await
     }
 
-    /// The events behind `after`: `now`, `oldest`, an event's id, or `next` of the answer before. Waits up to `wait` for one.
+    /// Reads the events that follow the position `after`, waiting up to `wait` for the first one. The position is
+    /// `now`, `oldest`, an event's id, or the previous response's `next`.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 410 `events_gone` when some are no longer kept; 409 `feed_disabled`.
+    /// [`Error::Problem`]: 410 `events_gone` when some of the events have expired; 409 `feed_disabled`.
     pub async fn poll_events(
         &self,
         filter: &EventFilter,

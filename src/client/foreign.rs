@@ -1,18 +1,19 @@
 //! Recognises JSON that another service sent with a 2xx status, such as a gateway's `{"ok": true}`.
 //!
-//! Callers: `call`. The fields of most response types have defaults, so such a body would parse and pass for a success.
+//! The fields of most response types have defaults, so such a body would otherwise parse and look like a success.
 
 use std::fmt;
 
 use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, Visitor};
 
-/// Whether `T` is a struct and `text` is not an object, or has members of which none is a field of `T`.
+/// Whether `text` is clearly not the struct `T`: either it is not a JSON object, or it has only unknown keys. Always
+/// false if `T` is not a struct.
 pub(super) fn is_foreign<T: DeserializeOwned>(text: &str) -> bool {
     let Some(fields) = field_names::<T>() else {
         return false;
     };
     let mut is_own = false;
-    // It stops at the first known field, which the parser reports as an error.
+    // Ignore the result: the visitor stops at the first known field, and the parser reports that as an error.
     let _stopped =
         serde_json::Deserializer::from_str(text).deserialize_map(FindField(fields, &mut is_own));
     !is_own
@@ -25,7 +26,7 @@ pub(super) fn field_names<T: DeserializeOwned>() -> Option<&'static [&'static st
     fields
 }
 
-/// Learns the field names of the type that is deserialized from it.
+/// A dummy deserializer that only records the field names of the requested struct.
 struct FieldsOf<'a>(&'a mut Option<&'static [&'static str]>);
 
 impl<'de> Deserializer<'de> for FieldsOf<'_> {
@@ -61,7 +62,7 @@ impl<'de> Visitor<'de> for FindField<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        // An object whose fields are all left out is empty.
+        // Accept an empty object, because the server may have omitted every field.
         *self.1 = true;
         while let Some(name) = map.next_key::<String>()? {
             *self.1 = self.0.contains(&name.as_str());

@@ -1,4 +1,5 @@
-//! Requests for reopening plans, bulk repairs, earlier operations and tokens with grants. They fail as [`Client::call`] does.
+//! Client methods for reopening plans, repairing drift in bulk, testing policies and listing a resource's operations.
+//! They return the same errors as [`Client::call`].
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Lifts the rejection of the plan with this hash.
+    /// Reopens a rejected plan, identified by its hash.
     pub async fn reopen_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
         let path = format!("/v1/plans/{}:reopen", segment(&body.plan_hash));
         self.client

@@ -1,4 +1,4 @@
-//! The request for a scan of a provider. It fails as [`Client::call`] does.
+//! Client method for requesting a scan of a provider. It returns the same errors as [`Client::call`].
 
 use super::{Answer, Call, Client, Error, segment};
 

@@ -1,6 +1,7 @@
-//! Sends job traffic straight to the leader, which saves the hop through a follower.
+//! Sends job requests straight to the leader, which saves the hop through a follower. A node that forwards a request
+//! names the leader in the `X-Leader` response header.
 //!
-//! Callers: [`Client::exchange`](super::Client). A node that forwards a request names the leader in `X-Leader`. Invariants:
+//! Invariants:
 //! 1. An address that is not among the client's servers receives no token and no job until its `/readyz` has shown the
 //!    same `X-Leader-Id`. Behind a proxy or a tunnel, that address may lead nowhere or to another cluster.
 //! 2. No request waits for that check.
@@ -18,13 +19,13 @@ use super::servers::base_url;
 use super::{Call, Method, Response, ServerList, Transport, TransportError};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two searches for the same leader doubles from the first of these to the second.
+/// The pause between two searches for the same leader starts at `PAUSE_MIN`, and doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The leader's address, as far as one client and its clones know it.
 pub(super) struct Leader {
-    /// The plain transport, never one that adds a token.
+    /// The transport for probes. It must not add a token, because the probed address is not trusted yet.
     transport: Arc<dyn Transport>,
     servers: Arc<ServerList>,
     state: Mutex<State>,
@@ -42,11 +43,11 @@ struct Search {
     pause: Duration,
 }
 
-/// What a forwarded response says about the leader.
+/// The leader's address and id, from the headers of a forwarded response.
 #[derive(Clone, PartialEq, Eq)]
 struct Hint {
     address: String,
-    /// Older servers send none.
+    /// The `X-Leader-Id` header. Older servers do not send it.
     id: Option<String>,
 }
 
@@ -63,7 +64,7 @@ impl Leader {
         self.state.lock().address.clone()
     }
 
-    /// Learns from the result of a request to `server`.
+    /// Updates the known leader from the result of a request to `server`.
     pub(super) fn observe(
         self: &Arc<Self>,
         server: &str,
@@ -135,7 +136,8 @@ impl Leader {
     }
 }
 
-/// Requests must not leave TLS, and a remote node's loopback address is not this machine's.
+/// Whether the leader's `advertised` address may be probed. It must have the same scheme as `via`, so that TLS is never
+/// dropped. Both or neither must be loopback addresses, because a remote node's loopback is not this machine's.
 fn may_probe(advertised: &str, via: &str) -> bool {
     let class = |url: &str| {
         let url = Url::parse(url).ok()?;

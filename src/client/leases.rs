@@ -1,4 +1,5 @@
-//! The worker's calls, each sent once: the worker repeats them, because its leases bound how long it may.
+//! Client methods for leases and workers. Lease requests are sent only once: the worker retries them itself, because
+//! its leases limit how long it can keep trying.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use super::{Answer, Call, Client, Error, Method, V1, segment};
 use punctual_wire::v1::{Claim, ClaimResult, ReportLeases};
 use punctual_wire::{Page, RenewLeases, ReportResults, SignedOff, Worker};
 
-/// How much later than its wait a claim may be answered before another server is asked.
+/// How long a claim may take beyond its long-poll wait before the client tries another server.
 const CLAIM_MARGIN: Duration = Duration::from_secs(5);
 
 fn worker_path(worker: &str, rest: &str) -> String {
@@ -22,8 +23,8 @@ impl Client {
             .within(CLAIM_MARGIN)
     }
 
-    /// Renews leases, at most 1,000, and hands over their progress; gives up after `limit`. A lease that is over says
-    /// so in its own result.
+    /// Renews up to 1,000 leases and sends their jobs' progress, with the timeout `limit`. Each lease has its own
+    /// result, which says if it has already ended.
     ///
     /// # Errors
     /// As [`Client::call_once`].
@@ -36,7 +37,7 @@ impl Client {
         self.call_once(call.within(limit)).await
     }
 
-    /// Ends a worker's polls and gives its leases back; no attempt is spent.
+    /// Deregisters a worker: ends its long polls and releases its leases, without using up any attempts.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -45,16 +46,16 @@ impl Client {
             .await
     }
 
-    /// Tells a worker to claim no more. It learns that from the next answer that it gets.
+    /// Tells a worker to stop claiming jobs. The worker finds out from its next response.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 404 `worker_not_found` when it has not called this leader.
+    /// [`Error::Problem`]: 404 `worker_not_found` when the worker has not contacted the current leader.
     pub async fn drain_worker(&self, worker: &str) -> Result<Answer<serde_json::Value>, Error> {
         self.call(Call::new(Method::Post, worker_path(worker, ":drain")))
             .await
     }
 
-    /// One page of the workers that have called since the leader took office, by id.
+    /// Lists one page of the workers that have contacted the current leader since its election, ordered by id.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -65,7 +66,7 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Claims leases from `claim.queues`, in order; answers when there are some or after `claim.wait_ms`.
+    /// Claims jobs from `claim.queues`, in that order. Returns as soon as jobs are available, or after `claim.wait_ms`.
     ///
     /// # Errors
     /// As [`Client::call_once`].
@@ -75,7 +76,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Reports what became of leases, at most 1,000. A lease that is over says so in its own result.
+    /// Reports the outcomes of up to 1,000 leases. Each lease has its own result, which says if it had already ended.
     ///
     /// # Errors
     /// As [`Client::call_once`].

@@ -1,8 +1,10 @@
-//! Reads responses of newer servers: an enum value that this version does not know does not fail the whole response.
+//! Parses responses from newer servers, so that an unknown enum value does not fail the whole response. It is used only
+//! after strict parsing has failed.
 //!
-//! Callers: `call`, after a plain parse has failed. The public enums cannot gain an "unknown" variant, so such a value is read
-//! as if it were absent: `None`, the field's default, or one element fewer in a list. Each is reported as an [`UnknownValue`].
-//! Invariant: only responses are read this way; the types themselves stay strict.
+//! The public enums cannot gain an "unknown" variant, so such a value is treated as absent: `None`, the field's
+//! default, or one element fewer in a list. Each is reported as an [`UnknownValue`].
+//!
+//! Invariant: only responses are parsed this way. The types themselves stay strict.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +14,10 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, IntoDeserializer, V
 use serde_json::Error;
 use serde_json::value::RawValue;
 
-/// Most unknown values that are remembered.
+/// Maximum number of unknown values to remember.
 pub(super) const REPORTED_MAX: usize = 32;
-/// Responses nest far less; raw payloads are not entered.
+/// Maximum nesting depth for lenient parsing. Real responses are much shallower, because raw payloads are not
+/// traversed.
 const DEPTH_MAX: u8 = 32;
 
 /// A value of an enum that a newer server sent and this version does not know.
@@ -23,19 +26,20 @@ const DEPTH_MAX: u8 = 32;
 pub struct UnknownValue {
     /// The field, such as `state`.
     pub field: String,
-    /// What the server sent. The typed response has `None` or the field's default in its place.
+    /// The value that the server sent. The typed response has `None` or the field's default instead.
     pub value: String,
 }
 
 /// A struct's name and one of its fields.
 type Place = (&'static str, &'static str);
 
-/// What earlier passes have found out about the type. Serde shows a field's type only when it is too late to skip the field.
+/// The target type's enum fields, as discovered by earlier parsing passes. Several passes are needed because serde
+/// reveals a field's type only when it is too late to skip the field.
 #[derive(Clone, Default, PartialEq)]
 struct Shape {
     /// Fields that hold enums, with their known values.
     enums: BTreeMap<Place, &'static [&'static str]>,
-    /// Those that cannot be left out.
+    /// Enum fields that are required, and so cannot be skipped.
     required: BTreeSet<Place>,
 }
 
@@ -45,11 +49,11 @@ struct Notes {
     unknown: RefCell<BTreeSet<UnknownValue>>,
 }
 
-/// Parses `text`, and returns the values that it had to leave out as well.
+/// Parses `text`. Also returns the unknown enum values that were skipped.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<(T, BTreeSet<UnknownValue>), Error> {
     let raw: &RawValue = serde_json::from_str(text)?;
     let notes = Notes::default();
-    // Every further pass knows more about `T`, which has few fields.
+    // The loop terminates, because it repeats only after learning something new about the few fields of `T`.
     loop {
         let known = notes.shape.borrow().clone();
         let root = Node {
@@ -89,7 +93,7 @@ impl<'a> Node<'a> {
         self.depth < DEPTH_MAX && self.raw.get().starts_with(bracket)
     }
 
-    /// Whether this is an unknown value of a field that is known to hold an enum; notes it if so.
+    /// Checks whether this is an unknown value in an enum field, and records it if so.
     fn is_unknown(self) -> bool {
         let known = self.notes.shape.borrow().enums.get(&self.place).copied();
         let Some((known, Ok(value))) = known.map(|known| (known, String::deserialize(self.raw)))
@@ -160,7 +164,7 @@ impl<'a> Deserializer<'a> for Node<'a> {
         }
     }
 
-    /// Raw JSON, instants and durations: none of them holds an enum.
+    /// Newtypes are parsed strictly. They are raw JSON, timestamps or durations, so they contain no enums.
     fn deserialize_newtype_struct<V: Visitor<'a>>(
         self,
         name: &'static str,

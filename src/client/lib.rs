@@ -1,14 +1,13 @@
-//! Typed HTTP client: calls are repeated where that is safe, over a list of servers, within a deadline.
+//! The typed HTTP client through which the CLI, workers and other Rust programs talk to Punctual. It retries requests
+//! where that is safe, across a list of servers, until a deadline. Of Punctual's crates, it depends only on `wire`.
 //!
-//! Purpose: the one way in which the command line, workers and other Rust programs talk to Punctual.
-//! Callers: `cli`, `worker`, programs that use this crate. It uses `wire` only.
 //! Invariants:
-//! 1. A call is repeated only when a repeat cannot do more than the first: GET, PUT, PATCH and DELETE as they are; a
-//!    POST that creates or acts carries an idempotency key, drawn once per call; the worker's calls are repeatable by
-//!    the contract.
-//! 2. No call outlives its deadline ([`Options::deadline`], plus the wait it asks the server for).
-//! 3. The next server of the list is tried when one cannot be reached or has no leader; any node takes any call.
-//! 4. Job traffic goes straight to the leader when it is reachable; see [`Client::without_leader_discovery`].
+//! 1. A request is retried only if the retry can have no additional effect. GET, PUT, PATCH and DELETE are idempotent.
+//!    A POST that creates or changes something has an idempotency key, generated once per request. The protocol makes
+//!    workers' requests safe to retry.
+//! 2. No request outlasts its deadline: [`Options::deadline`], plus any time that it asks the server to wait.
+//! 3. When a server is unreachable or has no leader, the next one in the list is tried. Any node accepts any request.
+//! 4. Job requests go straight to the leader when it is reachable; see [`Client::without_leader_discovery`].
 //!
 //! ```no_run
 //! use punctual_client::{Client, Options};
@@ -23,7 +22,7 @@
 //! # }
 //! ```
 
-// Other people's programs use this crate.
+// This crate is a public library, so every public item needs documentation.
 #![warn(missing_docs)]
 #![cfg_attr(
     all(feature = "cron", feature = "chrono-tz", feature = "chrono"),
@@ -116,24 +115,24 @@ use call::Verdict;
 #[doc = include_str!("README.md")]
 struct Readme;
 
-/// Body of a batch: the items as they serialise, so that payloads keep their text.
+/// The body of a batch request. Items are serialised directly, so payloads keep their exact JSON text.
 #[derive(Serialize)]
 struct Items<'a, B> {
     items: &'a [B],
 }
 
-/// How a client behaves.
+/// Configuration of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Tenant of calls that belong to one.
+    /// The tenant to use for tenant-scoped requests.
     pub tenant: String,
-    /// Whose certificates are accepted from servers that speak HTTPS; `None`: the system's choice.
+    /// The certificate authorities to trust for HTTPS. `None` uses the system's trust store.
     pub authorities: Option<Authorities>,
-    /// Sent with every call; `None`: the cluster asks for none.
+    /// The API token to send with every request. Use `None` if the cluster requires no authentication.
     pub token: Option<ApiToken>,
-    /// Longest time for one call, repeats included; a wait asked of the server comes on top.
+    /// Total timeout for a request, including retries. Any long-poll wait is added to it.
     pub deadline: Duration,
-    /// Longest time for one try; a wait asked of the server comes on top.
+    /// Timeout for a single attempt. Any long-poll wait is added to it.
     pub try_timeout: Duration,
 }
 
@@ -149,17 +148,17 @@ impl Default for Options {
     }
 }
 
-/// A client; cheap to clone, clones share connections and the choice of server.
+/// A Punctual API client. Cloning is cheap, and clones share their connections and their current server.
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
     servers: Arc<ServerList>,
     options: Options,
-    /// See [`Client::forcing`].
+    /// Whether writes may change objects that manifests manage; see [`Client::forcing`].
     forces: bool,
-    /// `None`: see [`Client::without_batching`].
+    /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
-    /// `None`: see [`Client::without_leader_discovery`].
+    /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::Leader>>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
     /// Whether the token comes from a file that is read again after a 401.
@@ -167,8 +166,8 @@ pub struct Client {
     key_limits: Arc<task::KeyLimitCache>,
 }
 
-/// The requests whose bodies are objects of [`wire::v1`], with all their fields. [`Client::v1`] returns it, and all other
-/// requests are methods of [`Client`].
+/// The API methods that use the types in [`wire::v1`], which have all current fields. Get it from [`Client::v1`]. All
+/// other methods are on [`Client`] itself.
 #[derive(Clone, Copy)]
 pub struct V1<'a> {
     client: &'a Client,
@@ -192,7 +191,7 @@ impl Client {
         Ok(Self::with_transport(servers, Arc::new(transport), options).with_leader_discovery())
     }
 
-    /// A client over another transport (tests).
+    /// Creates a client with a custom transport, for example in tests.
     #[must_use]
     pub fn with_transport(
         servers: ServerList,
@@ -225,10 +224,10 @@ impl Client {
         self
     }
 
-    /// A clone that sends every request to the servers that it was given, in their order.
+    /// Returns a clone that sends requests only to the configured servers, in their order.
     ///
-    /// By default, job traffic moves to the leader once a node has named it and that address has proved, without the token,
-    /// to be the same node. Turn this off if all requests must pass through a proxy.
+    /// By default, job requests switch to the leader once a node has reported its address, and an unauthenticated probe
+    /// has confirmed its identity. Turn this off if all requests must pass through a proxy.
     #[must_use]
     pub fn without_leader_discovery(&self) -> Self {
         Self {
@@ -254,7 +253,7 @@ impl Client {
         self.unknown.lock().iter().cloned().collect()
     }
 
-    /// The tenant of calls that belong to one.
+    /// The tenant used for tenant-scoped requests.
     #[must_use]
     pub fn tenant(&self) -> &str {
         &self.options.tenant
@@ -266,18 +265,18 @@ impl Client {
         &self.servers
     }
 
-    /// Sends a call, repeating it within the deadline, and reads the answer.
+    /// Sends a request, retrying until the deadline, and parses the response.
     ///
     /// # Errors
-    /// [`Error::Problem`] when the server refuses, [`Error::Unavailable`] when no server answered in time or every
-    /// answer was 429 or 503, [`Error::Unreadable`] when an answer is not of the expected form.
+    /// [`Error::Problem`] when the server rejects the request; [`Error::Unavailable`] when no server responded in time,
+    /// or every response was 429 or 503; [`Error::Unreadable`] when the response has an unexpected format.
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, Error> {
         let is_edit = matches!(call.method, Method::Put | Method::Patch | Method::Delete);
         let call = Arc::new(call.query("force", (self.forces && is_edit).then_some(true)));
         let started = Instant::now();
         let deadline = started + self.options.deadline + call.wait;
         let mut backoff = Backoff::default();
-        // Servers that failed since the last pause: when all have, it is time for a pause.
+        // Number of servers that have failed since the last backoff. The client backs off once all have failed.
         let mut failed = 0;
         let mut before = None;
         loop {
@@ -306,7 +305,7 @@ impl Client {
             };
             let now = Instant::now();
             if now + pause >= deadline {
-                // A try that the deadline cut short says less than the answer before it.
+                // If the deadline interrupted this attempt, the previous attempt's error is more informative.
                 let said = before.filter(|_| now >= deadline);
                 return Err(said.unwrap_or(error));
             }
@@ -315,7 +314,8 @@ impl Client {
         }
     }
 
-    /// Sends a call once; the caller repeats it. When the server cannot be reached, the next call goes to another.
+    /// Sends a request once, and leaves retries to the caller. If the server is unreachable, the next request goes to
+    /// another server.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -325,7 +325,7 @@ impl Client {
         match answer {
             Verdict::Done(response) => Answer::read(&response, &self.unknown),
             Verdict::Refused(error) => {
-                // The proxy in front of another server may work.
+                // The error came from a proxy. Switch servers, because another server's proxy may work.
                 if error.is_foreign() {
                     self.servers.leave(at);
                 }
@@ -355,7 +355,7 @@ impl Client {
     ) -> (usize, String, Result<Response, TransportError>) {
         let leader = self.leader.as_ref().filter(|_| call.is_for_leader());
         let (at, server) = match leader.and_then(|leader| leader.address()) {
-            // No server has this position, so a failure of the leader does not move the list on.
+            // Use an index past the end of the list, so that a failed request to the leader does not switch servers.
             Some(address) => (self.servers.len(), address),
             None => {
                 let (at, server) = self.servers.current();
@@ -376,7 +376,7 @@ impl Client {
         (at, server, answer)
     }
 
-    /// A call with the token of this client.
+    /// Builds the HTTP request for `server`, with this client's token.
     fn request(&self, call: &Call, server: &str, timeout: Duration) -> Request {
         Request {
             token: self.options.token.clone(),
@@ -389,7 +389,7 @@ impl Client {
         self.call(Call::new(Method::Get, path)).await
     }
 
-    /// A call with a JSON body.
+    /// Builds a request with a JSON body.
     fn with_body<B: Serialize + ?Sized>(
         method: Method,
         path: String,
@@ -403,7 +403,7 @@ impl Client {
     }
 }
 
-/// A path segment with everything encoded that would end it.
+/// Percent-encodes `text` for use as a URL path segment or query value.
 fn segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

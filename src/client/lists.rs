@@ -1,30 +1,30 @@
-//! What lists have in common, and the audit log.
+//! Provides the filter and paging parameters that list requests share, and the client methods for the audit log.
 
 use super::{Answer, Call, Client, Error, Method, V1};
 use punctual_wire::v1::AuditRecord;
 use punctual_wire::{AuditLink, Page};
 
-/// Which schedules or executions a list shows.
+/// Filter and paging options for listing schedules or executions.
 #[derive(Clone, Debug, Default)]
 pub struct ListFilter {
     /// A state, or several separated by commas.
     pub state: Option<String>,
-    /// Only what belongs to the queue of this name.
+    /// Only items in this queue.
     pub queue: Option<String>,
-    /// Only work of this kind.
+    /// Only items with this job kind.
     pub kind: Option<String>,
-    /// Only with this label: `name=value`, or `name` for any value.
+    /// Only items with this label: `name=value`, or `name` for any value.
     pub label: Option<String>,
-    /// Most items of the page, 1 to 1,000; `None`: the server's default.
+    /// Maximum number of items in the page, 1 to 1,000. `None` uses the server's default.
     pub page_size: Option<u32>,
-    /// `next_cursor` of the page before; `None`: the first page.
+    /// The previous page's `next_cursor`, or `None` for the first page.
     pub cursor: Option<String>,
-    /// Whether to show payloads, which lists leave out.
+    /// Whether to include payloads, which lists omit by default.
     pub full: bool,
 }
 
 impl ListFilter {
-    /// The call for a page of the list at `path`.
+    /// Builds the request for one filtered page of the list at `path`.
     pub(super) fn ask(&self, path: impl Into<String>) -> Call {
         paged(path, self.page_size, self.cursor.as_deref())
             .query("state", self.state.as_deref())
@@ -35,34 +35,35 @@ impl ListFilter {
     }
 }
 
-/// The call for a page of the list at `path`.
+/// Builds the request for one page of the list at `path`.
 pub(super) fn paged(path: impl Into<String>, page_size: Option<u32>, cursor: Option<&str>) -> Call {
     Call::new(Method::Get, path)
         .query("page_size", page_size)
         .query("cursor", cursor)
 }
 
-/// Which audit records a list shows.
+/// Filter and paging options for listing audit records.
 #[derive(Clone, Debug, Default)]
 pub struct AuditFilter {
-    /// Only this tenant and what belongs to it; `None`: all.
+    /// Only records about this tenant and its objects. `None` includes all tenants.
     pub tenant: Option<String>,
     /// Kind of the object, such as `schedule`, or several separated by commas.
     pub object: Option<String>,
     /// Only objects of this name.
     pub id: Option<String>,
-    /// Not earlier than this instant (RFC 3339).
+    /// Only records from this time on (RFC 3339).
     pub since: Option<String>,
-    /// Earlier than this instant (RFC 3339).
+    /// Only records before this time (RFC 3339).
     pub until: Option<String>,
-    /// Most records of the page, 1 to 1,000; `None`: the server's default.
+    /// Maximum number of records in the page, 1 to 1,000. `None` uses the server's default.
     pub page_size: Option<u32>,
-    /// `next_cursor` of the page before; `None`: the first page.
+    /// The previous page's `next_cursor`, or `None` for the first page.
     pub cursor: Option<String>,
 }
 
 impl Client {
-    /// One page of the audit chain, oldest link first, as the answering node checks it.
+    /// Lists one page of the audit log's hash chain, oldest entry first, with any problems that the responding node
+    /// found in it.
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -1,11 +1,11 @@
-//! Requests for the logs of jobs.
+//! Client methods for reading, writing and limiting job logs.
 
 use std::time::Duration;
 
 use super::{Answer, Call, Client, Error, Method, segment};
 use punctual_wire::{AppendLogs, AppendLogsResult, LogLimit, LogPage};
 
-/// Longest wait of one request; below the read timeouts of proxies.
+/// Maximum long-poll time of one request. It is below the usual read timeouts of proxies.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Which part of a log to read.

@@ -1,4 +1,4 @@
-//! Calls on operations.
+//! Client methods for bulk operations and backfills.
 
 use super::{Answer, Client, Error, Method, V1, segment};
 use punctual_wire::v1::{Backfill, Operation};
@@ -6,23 +6,24 @@ use punctual_wire::{Page, SteerOperation};
 
 use super::lists::paged;
 
-/// Where an operation is steered.
+/// An action that controls a running bulk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steer {
-    /// It stops until it is resumed.
+    /// Stops the operation until it is resumed.
     Pause,
-    /// It goes on.
+    /// Continues a paused operation.
     Resume,
-    /// It ends; what was done stays done.
+    /// Ends the operation. Completed steps are not undone.
     Abort,
 }
 
 impl V1<'_> {
-    /// Begins an operation on the work of this client's tenant, unless the body names another. With `dry_run` the answer only says how
-    /// much matches, and shows the first of it. `body` is a [`punctual_wire::CreateOperation`] or JSON of that form.
+    /// Starts a bulk operation on the jobs of this client's tenant, unless the body names another tenant. With
+    /// `dry_run`, the response only counts the matching items and shows the first few. `body` is a
+    /// [`punctual_wire::CreateOperation`] or JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 429 `quota_exceeded`.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 429 `quota_exceeded`.
     pub async fn create_operation<B: serde::Serialize + ?Sized + Sync>(
         self,
         body: &B,
@@ -34,7 +35,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Runs the nominal times of a past range of a schedule, as an operation.
+    /// Starts a bulk operation that runs a schedule for each of its scheduled times in a past period.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`; 422 `invalid_request`.
@@ -53,10 +54,11 @@ impl V1<'_> {
             .await
     }
 
-    /// [`V1::backfill_schedule`] for the times that have not succeeded and are not open.
+    /// Like [`V1::backfill_schedule`], but skips times whose run has succeeded or has not finished yet.
     ///
     /// # Errors
-    /// As there; also 422 `invalid_request` if the range reaches back beyond the retention of successful executions.
+    /// As [`V1::backfill_schedule`]; also 422 `invalid_request` if the range reaches back beyond the retention of
+    /// successful executions.
     pub async fn backfill_gaps(
         self,
         schedule: &str,

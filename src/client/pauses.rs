@@ -1,4 +1,4 @@
-//! Calls on concurrency keys, kinds and the cluster as a whole: what holds work back across queues.
+//! Client methods for throttles, concurrency key limits, and pausing a key, a job kind or the whole cluster.
 
 use serde::Serialize;
 
@@ -6,18 +6,18 @@ use super::lists::paged;
 use super::{Answer, Client, Error, Method, segment};
 use punctual_wire::{Cluster, KeyLimits, KindPause, Page, Pause, Throttle};
 
-/// What a throttle holds.
+/// The set of jobs that a throttle limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleOf<'a> {
-    /// All work.
+    /// All jobs in the cluster.
     Cluster,
-    /// All work of a tenant.
+    /// All jobs of a tenant.
     Tenant(&'a str),
-    /// All work of a queue.
+    /// All jobs in a queue.
     Queue(&'a str),
-    /// All work of a kind, in every queue.
+    /// All jobs of one kind, in every queue.
     Kind(&'a str),
-    /// All work with a concurrency key of the client's tenant.
+    /// All jobs of the client's tenant that have this concurrency key.
     Key(&'a str),
 }
 
@@ -26,10 +26,10 @@ const fn action(is_paused: bool) -> &'static str {
 }
 
 impl Client {
-    /// Sets the limits of a concurrency key of the tenant; `body` is a [`KeyLimits`] or JSON of that form.
+    /// Sets the limits of one of the tenant's concurrency keys. `body` is a [`KeyLimits`] or JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field.
     pub async fn put_key<B: Serialize + ?Sized + Sync>(
         &self,
         key: &str,
@@ -85,7 +85,7 @@ impl Client {
         }
     }
 
-    /// Sets a throttle; `body` is a [`Throttle`] or JSON of that form. One without limits lifts it.
+    /// Sets a throttle. `body` is a [`Throttle`] or JSON of that form. A body without limits removes the throttle.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`; 404 for an unknown tenant or queue.
@@ -98,7 +98,7 @@ impl Client {
             .await
     }
 
-    /// Reads a throttle; without one it has no limits.
+    /// Reads a throttle. If none is set, the result has no limits.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 for an unknown tenant or queue.
@@ -106,7 +106,7 @@ impl Client {
         self.read(self.throttle_path(of)).await
     }
 
-    /// One page of the throttles and ramps that have not ended.
+    /// Lists one page of the active throttles and ramps (rate limits that rise gradually after a pause).
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -130,7 +130,7 @@ impl Client {
         self.call(paged("/v1/kinds", page_size, cursor)).await
     }
 
-    /// Pauses a kind (nothing of it is granted, in any queue and of any tenant), or ends the pause.
+    /// Pauses or resumes a job kind. While it is paused, no job of that kind starts in any queue or tenant.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -144,7 +144,7 @@ impl Client {
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
-    /// Pauses the cluster (nothing fires or is granted), or ends the pause.
+    /// Pauses or resumes the cluster. While it is paused, no schedule fires and no job starts.
     ///
     /// # Errors
     /// As [`Client::call`].

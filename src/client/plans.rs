@@ -1,5 +1,5 @@
-//! Calls on plans, managed resources and policies. All of them may be repeated without an idempotency key, and fail as
-//! [`Client::call`] does.
+//! Client methods for plans, managed resources and policies. All are safe to retry without an idempotency key, and
+//! return the same errors as [`Client::call`].
 
 use std::time::Duration;
 
@@ -13,11 +13,12 @@ use punctual_wire::{
     CreatePlan, CreateRollback, Page, PlanChange, PlanDecision, ResourceSpec, TestedPlans,
 };
 
-/// Added to the time-outs: the largest plans take seconds.
+/// Extra timeout for plan requests, because the largest plans take seconds.
 const WORK: Duration = Duration::from_secs(20);
 
 impl Client {
-    /// A client whose `PUT`, `PATCH` and `DELETE` also change objects that manifests manage. For admins; recorded as drift.
+    /// Lets this client's `PUT`, `PATCH` and `DELETE` requests change objects that manifests manage. This needs an
+    /// admin token, and the changes are recorded as drift.
     #[must_use]
     pub fn forcing(self, forces: bool) -> Self {
         Self { forces, ..self }
@@ -92,7 +93,7 @@ impl V1<'_> {
         self.client.work("/v1/plans", body, dry_run).await
     }
 
-    /// As [`V1::create_plan`], for the way back.
+    /// Like [`V1::create_plan`], but computes a plan that rolls back earlier changes.
     pub async fn create_rollback(
         self,
         body: &CreateRollback,
@@ -116,7 +117,7 @@ impl V1<'_> {
         self.decide_plan("approve", body).await
     }
 
-    /// Ends the plan with this hash.
+    /// Rejects the plan with this hash.
     pub async fn reject_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
         self.decide_plan("reject", body).await
     }
@@ -156,7 +157,7 @@ impl V1<'_> {
             .await
     }
 
-    /// What a policy would have said of the latest plans.
+    /// Evaluates a policy against the latest plans, and returns what it would have decided.
     pub async fn test_policy(self, body: &TestPolicy) -> Result<Answer<TestedPlans>, Error> {
         self.client.work("/v1/policies:test", body, false).await
     }

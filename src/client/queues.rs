@@ -1,4 +1,4 @@
-//! Calls on queues.
+//! Client methods for configuring, inspecting and pausing queues.
 
 use serde::Serialize;
 
@@ -13,11 +13,11 @@ fn queue_path(queue: &str, rest: &str) -> String {
 }
 
 impl Client {
-    /// Creates or replaces a queue; `body` is a [`Queue`] or JSON of that form.
+    /// Creates or replaces a queue. `body` is a [`Queue`] or JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 412 `revision_mismatch` when
-    /// `condition` does not hold.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 412 `revision_mismatch` when `condition`
+    /// is not met.
     pub async fn put_queue<B: Serialize + ?Sized + Sync>(
         &self,
         queue: &str,
@@ -68,7 +68,7 @@ impl Client {
         .await
     }
 
-    /// What the ready work of a queue waits for.
+    /// Explains what a queue's ready jobs are waiting for.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.
@@ -76,7 +76,7 @@ impl Client {
         self.read(queue_path(queue, ":explain")).await
     }
 
-    /// Pauses a queue: nothing of it is leased until it is resumed, or until `body.until`. Running work goes on.
+    /// Pauses a queue. None of its jobs start until it is resumed, or until `body.until`. Running jobs continue.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.
@@ -89,7 +89,7 @@ impl Client {
         .await
     }
 
-    /// Ends the pause of a queue.
+    /// Resumes a paused queue.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.

@@ -1,22 +1,22 @@
-//! Pauses between repeats, and random ids.
-//!
-//! Callers: `client`, `worker`.
+//! Computes the delays between retries, and generates random ids.
 
 use std::time::Duration;
 
-/// First pause.
+/// Delay before the first retry.
 const FIRST: Duration = Duration::from_millis(100);
-/// Longest pause, also when a server asks for more: the caller's deadline is not the server's to spend.
+/// Maximum delay between retries. It also caps `Retry-After`, so that a server cannot use up the caller's deadline.
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// Growing pauses: 100 ms · 2ⁿ up to 10 s, of which a random half is jitter; or what the server asks for, if that is longer.
+/// Exponential backoff. The delay doubles from 100 ms up to 10 s, and jitter shortens it by up to half. A longer
+/// `Retry-After` from the server takes precedence.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// The next pause; `asked` is `Retry-After`, to which up to a tenth is added so that clients spread.
+    /// Returns the next delay. `asked` is the server's `Retry-After`, which gets up to 10 % of jitter so that clients
+    /// do not all retry at once.
     pub fn next(&mut self, asked: Option<Duration>) -> Duration {
         let grown = FIRST
             .saturating_mul(1 << self.failures.min(16))
@@ -28,7 +28,7 @@ impl Backoff {
         asked.max(grown.mul_f64(0.5f64.mul_add(draw, 0.5)))
     }
 
-    /// Begins again, after a success.
+    /// Resets the delay after a success.
     pub const fn reset(&mut self) {
         self.failures = 0;
     }
@@ -40,7 +40,7 @@ impl Backoff {
     }
 }
 
-/// Uniform in [0, 1).
+/// Returns a uniformly distributed random number in [0, 1).
 #[allow(
     clippy::disallowed_methods,
     reason = "a client runs outside the simulation; jitter must differ between processes"

@@ -1,4 +1,4 @@
-//! Calls on schedules.
+//! Client methods for creating, reading and controlling schedules.
 
 use serde::Serialize;
 
@@ -10,10 +10,10 @@ use punctual_wire::{
     ScheduleBatchResult, TriggerResult, TriggerSchedule,
 };
 
-/// Under which condition a PUT is done.
+/// The precondition of a PUT request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PutCondition {
-    /// Create it, or replace what is there.
+    /// No precondition: creates the object or replaces it.
     #[default]
     None,
     /// Only if nothing of this name exists.
@@ -35,7 +35,8 @@ impl Client {
         self.read(self.schedule_path(schedule, ":explain")).await
     }
 
-    /// Deletes a schedule; its executions stay. `revision`: only if it still has this one.
+    /// Deletes a schedule, but keeps its executions. If `revision` is given, the schedule must still have that
+    /// revision.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`; 412 `revision_mismatch`.
@@ -65,11 +66,11 @@ impl Client {
         self.call(call).await
     }
 
-    /// Runs a schedule's work now, beside its rule: the next occurrence stays where it is.
+    /// Runs a schedule's job now, as an extra run. The next scheduled time does not change.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`, or `overlap` with the open execution
-    /// in `blocker`.
+    /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`, or `overlap` with the open execution in
+    /// `blocker`.
     pub async fn trigger_schedule(
         &self,
         schedule: &str,
@@ -93,10 +94,11 @@ impl Client {
         self.call(call).await
     }
 
-    /// Times of a rule that is not stored; `body` is a [`punctual_wire::Preview`] or JSON of that form.
+    /// Previews the times at which a rule would fire, without storing it. `body` is a [`punctual_wire::Preview`] or
+    /// JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field.
     pub async fn preview<B: Serialize + ?Sized + Sync>(
         &self,
         body: &B,
@@ -111,11 +113,11 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Creates or replaces a schedule; `body` is a [`Schedule`] or JSON of that form.
+    /// Creates or replaces a schedule. `body` is a [`Schedule`] or JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 412 `revision_mismatch` when
-    /// `condition` does not hold; 403 `quota_reached` when the tenant has as many schedules as it may.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 412 `revision_mismatch` when `condition`
+    /// is not met; 403 `quota_reached` when the tenant has reached its limit of schedules.
     pub async fn put_schedule<B: Serialize + ?Sized + Sync>(
         self,
         schedule: &str,
@@ -129,11 +131,11 @@ impl V1<'_> {
             .await
     }
 
-    /// Changes what `patch` names of a schedule, a JSON merge patch: `null` removes a field, what is left out stays.
-    /// A payload takes the place of the old one as a whole. `revision`: only if it still has this one.
+    /// Updates a schedule with a JSON merge patch: `null` removes a field, and omitted fields are unchanged. A payload
+    /// replaces the old one entirely. If `revision` is given, the schedule must still have that revision.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 404 `schedule_not_found`; 422 `invalid_request` with the place of each mistake; 412
+    /// [`Error::Problem`]: 404 `schedule_not_found`; 422 `invalid_request`, naming each invalid field; 412
     /// `revision_mismatch`.
     pub async fn patch_schedule<B: Serialize + ?Sized + Sync>(
         self,
@@ -168,11 +170,11 @@ impl V1<'_> {
             .await
     }
 
-    /// Creates or replaces up to 1,000 schedules. Each is accepted or refused on its own, and the answers are in the
+    /// Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own, and the results are in the
     /// same order.
     ///
     /// # Errors
-    /// [`Error::Problem`] when the batch as a whole is refused; a refused item says so in its own result.
+    /// [`Error::Problem`] when the whole request is rejected. A rejected item has its error in its own result.
     pub async fn put_schedules<B: Serialize + Sync>(
         self,
         items: &[B],
@@ -239,7 +241,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Resumes a schedule. What the pause held back is skipped, unless `body.catch_up` says otherwise.
+    /// Resumes a schedule. Runs that were missed during the pause are skipped, unless `body.catch_up` says otherwise.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
@@ -256,7 +258,7 @@ impl V1<'_> {
             .await
     }
 
-    /// One page of the ledger of a schedule, newest first: what became of each nominal time.
+    /// Lists one page of a schedule's occurrence history, newest first. It shows the outcome of each scheduled time.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`.

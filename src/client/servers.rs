@@ -1,6 +1,6 @@
-//! The list of servers and which of them is used now.
+//! Parses the list of server URLs, and tracks which server is in use.
 //!
-//! Callers: `client`, `cli`. Invariant: the list is never empty.
+//! Invariant: the list is never empty.
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use super::error::Error;
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
 
-/// Base URLs of the nodes of one cluster; any of them takes any call.
+/// Base URLs of the nodes of one cluster. Any node accepts any request.
 #[derive(Debug)]
 pub struct ServerList {
     urls: Vec<String>,
@@ -24,7 +24,7 @@ impl ServerList {
         self.urls.len()
     }
 
-    /// Never; a list has at least one.
+    /// Always false, because a list has at least one server.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.urls.is_empty()
@@ -34,22 +34,22 @@ impl ServerList {
         &self.urls
     }
 
-    /// Whether one of them speaks HTTPS.
+    /// Whether any server uses HTTPS.
     pub(super) fn any_secured(&self) -> bool {
         self.urls.iter().any(|url| url.starts_with(HTTPS))
     }
 
-    /// The server to use now and its place in the list.
+    /// Returns the index and URL of the current server.
     #[must_use]
     pub fn current(&self) -> (usize, &str) {
         let at = self.current.load(Ordering::Relaxed) % self.urls.len().max(1);
         (at, self.urls.get(at).map_or("", String::as_str))
     }
 
-    /// Moves on from the server at `at`, unless another task has done so.
+    /// Switches from the server at index `at` to the next one, unless another task has already switched.
     pub fn leave(&self, at: usize) {
         let next = (at + 1) % self.urls.len().max(1);
-        // Failing here means that somebody else moved on: their choice stands.
+        // If this fails, another task has already switched servers, and its choice is kept.
         let _moved = self
             .current
             .compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! Single sign-on: its requests, and a transport that gets and renews its token with a JWT from a file.
+//! Provides the client methods for single sign-on, and a transport that gets and renews its token with a JWT from a
+//! file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::{
 use punctual_wire::v1::NewToken;
 use punctual_wire::{ExchangeJwt, Problem, RedeemCode, SsoProvider, text};
 
-/// The pause after a renewal that failed while the old token is still valid.
+/// Delay before retrying a failed renewal while the old token is still valid.
 const RETRY: Duration = Duration::from_secs(10);
 
 fn exchange(jwt: &str) -> Result<Call, Error> {
@@ -22,7 +23,7 @@ fn exchange(jwt: &str) -> Result<Call, Error> {
 }
 
 impl Client {
-    /// Where people sign in.
+    /// Reads the identity provider at which users sign in.
     ///
     /// # Errors
     /// [`Error::Problem`]: 409 `sso_not_configured`.
@@ -94,7 +95,8 @@ impl TokenSource {
         }
     }
 
-    /// Starts a renewal if one is due. Requests do not wait for it, because a lease renewal cannot wait for a slow issuer.
+    /// Returns the token unless it has expired, and starts a background refresh if one is due. Requests do not wait for
+    /// the refresh, because a slow issuer must not delay lease renewals.
     fn valid_token(self: &Arc<Self>) -> Option<ApiToken> {
         let now = Instant::now();
         let mut session = self.session.lock();
@@ -159,7 +161,7 @@ impl TokenSource {
     }
 }
 
-/// Reports a failed exchange as the result of the request that needed it.
+/// Turns a failed JWT exchange into the result of the request that needed the token.
 fn as_response(error: Error) -> Result<Response, TransportError> {
     let problem = match error {
         Error::Problem(problem) => *problem,

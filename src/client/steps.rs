@@ -1,11 +1,13 @@
-//! The calls of a provider's worker. They may be repeated, and fail as [`Client::call`](crate::Client::call) does.
+//! Client methods with which a provider's worker reports steps and scans. They are safe to retry, and return the same
+//! errors as [`Client::call`](crate::Client::call).
 
 use super::{Answer, Call, Error, V1, segment};
 use punctual_wire::v1::{ScanReport, StepReport};
 use punctual_wire::{ScanAnswer, StepAnswer};
 
 impl V1<'_> {
-    /// Says what was observed for a step. The answer allows one call to the provider, or ends the lease.
+    /// Reports the state that a step observed at the provider. The response either permits one request to the provider,
+    /// or ends the lease.
     pub async fn report_step(
         self,
         queue: &str,
@@ -17,7 +19,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Hands over every job of the provider, and ends the lease of the scan.
+    /// Reports all jobs that a scan found at the provider, and ends the scan's lease.
     pub async fn report_scan(
         self,
         queue: &str,

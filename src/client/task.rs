@@ -53,7 +53,7 @@ pub use new_job::NewJob;
 pub use registry::{TaskError, Tasks};
 use values::ReadBack;
 
-/// The server responds when a wait is over, and that response needs time to arrive.
+/// Extra time allowed for the server's response to arrive after a long poll ends.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// A kind of job with arguments `A` and a result `R`. The application and the worker share it, usually as a constant.
@@ -68,7 +68,7 @@ pub struct Task<A, R = ()> {
     key_limit: Option<u32>,
     is_unique_by_args: bool,
     retries_invalid_arguments: bool,
-    /// The checks of the arguments and the result; see [`Task::checked`].
+    /// Functions that check that the arguments and the result survive a JSON round trip; see [`Task::checked`].
     read_back: Option<(ReadBack<A>, ReadBack<R>)>,
 }
 
@@ -158,8 +158,8 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// While an open job of this task has the same arguments, enqueueing returns that job. The order of a map's keys does not
-    /// matter, but that of a `HashSet` does.
+    /// Deduplicates jobs by their arguments: while an unfinished job of this task has the same arguments, enqueueing
+    /// returns that job. The order of map keys does not matter, but the order of a `HashSet` does.
     #[must_use]
     pub const fn unique_by_args(mut self) -> Self {
         self.is_unique_by_args = true;
@@ -236,7 +236,7 @@ pub struct JobHandle<R> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResultError {
-    /// The job is still open.
+    /// The job did not finish within the timeout.
     #[error("the job has not ended yet")]
     TimedOut,
     /// The job became a dead letter, expired or was cancelled. Its attempts hold the errors.
@@ -245,7 +245,7 @@ pub enum ResultError {
     /// The job succeeded, but its result was not stored or is not of the task's type, or the token may not read results.
     #[error("the job succeeded, but its result cannot be read: {0}")]
     Unreadable(serde_json::Error),
-    /// The server could not be asked.
+    /// The request to the server failed.
     #[error(transparent)]
     Client(#[from] Error),
 }
@@ -293,7 +293,7 @@ impl<R: DeserializeOwned> JobHandle<R> {
                 ..
             } = read.map_err(silent)??;
             match execution.state {
-                // A task without a result has none to hide.
+                // A zero-sized result such as `()` needs no permission to read results.
                 ExecutionState::Succeeded if size_of::<R>() > 0 && is_hidden(&execution, &text) => {
                     let why = "the token may not read results; create it with --payloads";
                     return Err(ResultError::Unreadable(serde::de::Error::custom(why)));
@@ -313,7 +313,8 @@ impl<R: DeserializeOwned> JobHandle<R> {
     }
 }
 
-/// A token that may not read results gets `null`, which an `Option` would take for `None`. It also gets no `payload` field.
+/// Whether the server hid the result because the token may not read it. A hidden result is `null`, which looks like
+/// `None`, but the response then also lacks the `payload` field.
 fn is_hidden(execution: &Execution, text: &str) -> bool {
     let fields = || serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text);
     execution.result.is_null() && fields().is_ok_and(|fields| !fields.contains_key("payload"))

@@ -1,4 +1,4 @@
-//! Calls on tenants.
+//! Client methods for managing tenants.
 
 use serde::Serialize;
 
@@ -12,10 +12,10 @@ fn tenant_path(tenant: &str, rest: &str) -> String {
 }
 
 impl Client {
-    /// Creates or replaces a tenant; `body` is a [`Tenant`] or JSON of that form.
+    /// Creates or replaces a tenant. `body` is a [`Tenant`] or JSON of that form.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake.
+    /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field.
     pub async fn put_tenant<B: Serialize + ?Sized + Sync>(
         &self,
         tenant: &str,
@@ -71,7 +71,8 @@ impl Client {
         self.read(tenant_path(tenant, "/indexed-labels")).await
     }
 
-    /// Pauses a tenant (nothing of it fires or is leased until it is resumed, or until `body.until`), or ends the pause.
+    /// Pauses or resumes a tenant. While it is paused, its schedules do not fire and its jobs do not start.
+    /// `body.until` ends the pause automatically.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`.
@@ -88,7 +89,8 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Closes a tenant, and begins the operation that removes all it has after `hold` (`None`: a day).
+    /// Closes a tenant, and starts a bulk operation that deletes all its data after the delay `hold` (one day if
+    /// `None`).
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`, 409 `protected` for `default`.

@@ -1,4 +1,4 @@
-//! The client over a scripted transport on paused time, and over real HTTP once.
+//! Tests the client against a scripted transport, with Tokio's clock paused. One test uses real HTTP.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests own their runtime and clock"
@@ -26,7 +26,7 @@ struct Script {
     steps: Mutex<VecDeque<Step>>,
     seen: Mutex<Vec<(Duration, Request)>>,
     began: Mutex<Option<Instant>>,
-    /// Never answers once the steps are over.
+    /// Whether requests hang, rather than fail, once the scripted responses are used up.
     hangs: bool,
 }
 
@@ -441,7 +441,7 @@ async fn it_speaks_http() {
             .unwrap();
         String::from_utf8(request).unwrap()
     });
-    // The first server is not there at all.
+    // Nothing listens at the first address.
     let servers = format!("http://127.0.0.1:1,http://{addr}");
     let client = Client::connect(&servers, Options::default()).unwrap();
     let work = SubmitExecution {

@@ -1,6 +1,6 @@
-//! HTTPS: whom a client trusts, and what a failed handshake means.
+//! Configures which certificate authorities the client trusts, and explains failed TLS handshakes.
 //!
-//! Callers: `client`. Invariant: a certificate is always checked; there is no way around it.
+//! Invariant: server certificates are always verified. No option turns this off.
 
 use std::error::Error as StdError;
 use std::io;
@@ -14,7 +14,7 @@ use rustls_platform_verifier::{BuilderVerifierExt as _, Verifier};
 
 use super::error::Error;
 
-/// Authorities whose certificates a client accepts instead of those that its system trusts.
+/// Certificate authorities that a client trusts instead of the system's trust store.
 #[derive(Clone, Debug)]
 pub struct Authorities {
     store: Arc<RootCertStore>,
@@ -23,10 +23,10 @@ pub struct Authorities {
 }
 
 impl Authorities {
-    /// Reads certificates in PEM.
+    /// Parses PEM certificates.
     ///
     /// # Errors
-    /// [`Error::Settings`] when there is none, or one that cannot be read.
+    /// [`Error::Settings`] when `pem` has no certificate, or an invalid one.
     pub fn read(pem: &[u8]) -> Result<Self, Error> {
         let wrong =
             |why: String| Error::Settings(format!("contains no valid PEM certificates: {why}"));
@@ -65,7 +65,8 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// How connections are secured. `is_used`: whether any server speaks HTTPS; the system's authorities are read only then.
+/// Builds the TLS configuration. The system's trust store is loaded only if `is_used`, which means that some server
+/// uses HTTPS.
 pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<ClientConfig, Error> {
     let settings = |error: rustls::Error| {
         let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE";
@@ -80,7 +81,7 @@ pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<Clien
         Some(own) if own.includes_system && is_used => {
             let roots = own.certificates.iter().cloned();
             let verifier = Verifier::new_with_extra_roots(roots, provider()).map_err(settings)?;
-            // This is how the platform's verifier is installed; it checks every certificate.
+            // rustls requires `dangerous()` to install the platform verifier. Every certificate is still verified.
             builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(verifier))
@@ -92,14 +93,14 @@ pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<Clien
     Ok(builder.with_no_client_auth())
 }
 
-/// Why a handshake failed, and what to do, if `error` comes from one.
+/// If `error` comes from a failed TLS handshake, returns the cause and how to fix it.
 pub(super) fn reason(error: &(dyn StdError + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref() {
             return Some(told(found));
         }
-        // The source of an I/O error is not what it holds, but the source of that.
+        // `io::Error::source` skips the wrapped error, so use `get_ref` to reach it.
         let held = error.downcast_ref::<io::Error>();
         next = match held.and_then(io::Error::get_ref) {
             Some(held) => Some(held),

@@ -1,6 +1,6 @@
-//! The token that a client sends, and the calls on tokens.
+//! Defines the API token that a client sends, and the client methods for managing tokens.
 //!
-//! Invariant: its text is in no message, log line or debug output.
+//! Invariant: a token's secret never appears in messages, logs or debug output.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::{Answer, Call, Client, Error, Method, V1, segment};
 use punctual_wire::v1::{CreateToken, NewToken, Token};
 use punctual_wire::{Page, RotateToken};
 
-/// An API token, sent with every call.
+/// An API token, sent with every request.
 #[derive(Clone, Eq)]
 pub struct ApiToken {
     text: Arc<str>,
@@ -31,10 +31,10 @@ impl fmt::Debug for ApiToken {
 }
 
 impl ApiToken {
-    /// Reads a token; white space around it does not count.
+    /// Parses a token, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// [`Error::Settings`], which says nothing of the text.
+    /// [`Error::Settings`] when the text is not a token. The error does not quote the text.
     pub fn read(text: &str) -> Result<Self, Error> {
         let text = punctual_wire::text::trim(text);
         match !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic()) {
@@ -60,7 +60,7 @@ impl ApiToken {
         let text = punctual_wire::text::read_secret(path)
             .map_err(|why| wrong(format!("cannot be read: {why}")))?;
         let mut token = Self::read(&text).map_err(|why| wrong(why.to_string()))?;
-        // Reading a pipe again could block for ever.
+        // Only regular files are read again, because rereading a pipe could block forever.
         token.file = path.is_file().then(|| {
             std::path::absolute(path)
                 .unwrap_or_else(|_| path.into())
@@ -83,7 +83,7 @@ fn path_of(token: &str, action: &str) -> String {
 }
 
 impl Client {
-    /// Ends a token and those that it minted, at once.
+    /// Immediately revokes a token and all tokens derived from it.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `token_not_found`.
@@ -94,16 +94,18 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Creates a token. The answer holds its secret, which nobody can read again.
+    /// Creates a token. The response contains its secret, which cannot be read again later.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 409 `already_exists`, also when the answer to a first try was lost: revoke it then.
+    /// [`Error::Problem`]: 409 `already_exists`. This also happens if the response to an earlier attempt was lost;
+    /// revoke that token in this case.
     pub async fn create_token(self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
         let call = Call::repeatable_post("/v1/tokens").json(body)?;
         self.client.call(call).await
     }
 
-    /// Makes a token of this client's own, which may no more and ends with it.
+    /// Derives a token from this client's token. It has at most the same permissions, and becomes invalid when its
+    /// parent does.
     ///
     /// # Errors
     /// [`Error::Problem`]: 403 `forbidden` when it asks for more than the client's token has.
@@ -112,7 +114,7 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
-    /// Gives a token another secret.
+    /// Replaces a token's secret.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `token_not_found`.

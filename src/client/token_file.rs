@@ -9,7 +9,7 @@ use super::{ApiToken, Body, Request, Response, Transport, TransportError};
 
 pub(super) struct Rereading {
     inner: Arc<dyn Transport>,
-    /// The client's own token, which its requests arrive with.
+    /// The token that the client was created with. In each request, it is replaced by `latest`.
     first: ApiToken,
     latest: Mutex<ApiToken>,
 }
@@ -30,7 +30,7 @@ impl Rereading {
         send: impl Fn(Request) -> BoxFuture<'a, Result<T, TransportError>>,
         status: fn(&T) -> u16,
     ) -> Result<T, TransportError> {
-        // Leader discovery sends no token, and must not get one.
+        // Leader discovery probes have no token, and must stay without one.
         if request.token.as_ref() != Some(&self.first) {
             return send(request).await;
         }

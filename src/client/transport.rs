@@ -1,6 +1,6 @@
-//! Sending one request: the trait, and HTTP over reqwest.
+//! Defines the [`Transport`] trait, which sends one request, and implements it with reqwest.
 //!
-//! Callers: `client`; tests bring their own [`Transport`]. Invariant: an answer of any status is `Ok`.
+//! Invariant: every HTTP response is returned as `Ok`, whatever its status.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,11 +14,12 @@ use super::error::Error;
 use super::tls::{self, Authorities};
 use super::token::ApiToken;
 
-/// Largest answer that is read.
+/// Maximum number of bytes read from a response body.
 const ANSWER_MAX: usize = 512 << 20;
-/// Longest silence inside a long answer: at its end the server may read all of it once more.
+/// Maximum wait for the next chunk of a streamed response. It is long because the server may reread all the data before
+/// it finishes.
 const SILENCE: Duration = Duration::from_secs(600);
-/// Longest wait for a connection; loopback and local networks answer in milliseconds.
+/// Timeout for connecting. On loopback and local networks, this takes only milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request to one server.
@@ -28,24 +29,24 @@ pub struct Request {
     pub method: Method,
     /// Whole URL, with the query.
     pub url: String,
-    /// Headers beside `content-type`, names in lower case.
+    /// Headers other than `content-type`, with lower-case names.
     pub headers: Vec<(&'static str, String)>,
-    /// Proves who calls.
+    /// The bearer token that authenticates the request.
     pub token: Option<ApiToken>,
     /// JSON text; `None`: no body.
     pub body: Option<Vec<u8>>,
-    /// Longest time until the whole answer is there.
+    /// Timeout for receiving the whole response.
     pub timeout: Duration,
 }
 
-/// An answer of any status.
+/// An HTTP response, with either a success or an error status.
 #[derive(Clone, Debug, Default)]
 pub struct Response {
-    /// HTTP status, any.
+    /// The HTTP status code.
     pub status: u16,
     /// Headers, names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body as it came; empty: none.
+    /// The raw body, which may be empty.
     pub body: Vec<u8>,
 }
 
@@ -83,10 +84,10 @@ pub(super) fn wall_clock() -> SystemTime {
     SystemTime::now()
 }
 
-/// Why there is no answer. Whether the request arrived is not known.
+/// The reason why no response arrived. The server may or may not have received the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// Nothing came in time.
+    /// No response arrived within the timeout.
     #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The connection could not be made or broke.
@@ -94,13 +95,14 @@ pub enum TransportError {
     Broken(String),
 }
 
-/// Sends requests over HTTP, or over something else in tests. It repeats nothing: the client does.
+/// Sends requests over HTTP, or to a fake in tests. A transport leaves retries to the client.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends one request and reads the whole answer.
+    /// Sends one request and reads the whole response.
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>>;
 
-    /// Sends one request whose answer may be longer than memory: the body of a success comes in pieces, and
-    /// [`Request::timeout`] is for its beginning. Without one of its own, a transport reads the whole answer first.
+    /// Sends one request and streams the body of a successful response, which may not fit into memory.
+    /// [`Request::timeout`] covers only the start of the response. The default implementation reads the whole response
+    /// first.
     fn open(&self, request: Request) -> BoxFuture<'_, Result<(Response, Body), TransportError>> {
         Box::pin(async move {
             let mut response = self.send(request).await?;
@@ -116,10 +118,11 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
-/// A body in pieces. An error is the last one: what came before it is not whole.
+/// A streamed response body. An error ends the stream, and means that the body is incomplete.
 pub type Body = BoxStream<'static, Result<Bytes, TransportError>>;
 
-/// HTTP/1.1 with kept connections, over TLS where a server's URL says https. It takes no proxy from the environment: nodes are addressed directly.
+/// An HTTP/1.1 transport with keep-alive connections, and TLS for `https` URLs. It ignores proxy environment variables,
+/// and connects to nodes directly.
 pub struct HttpTransport {
     http: reqwest::Client,
 }
@@ -177,7 +180,7 @@ impl HttpTransport {
     }
 }
 
-/// Status and headers.
+/// Copies the status and headers of a response, without its body.
 pub(super) fn begun(answer: &reqwest::Response) -> Response {
     let headers = answer.headers().iter();
     let headers = headers.filter_map(|(name, value)| {
@@ -202,7 +205,7 @@ async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error>
     Ok(response)
 }
 
-/// The pieces as they come; each may take [`SILENCE`].
+/// Streams the body in chunks, waiting up to [`CHUNK_TIMEOUT`] for each.
 fn pieces(answer: reqwest::Response) -> Body {
     let next = |answer: Option<reqwest::Response>| async move {
         let mut answer = answer?;
@@ -248,7 +251,7 @@ impl Transport for HttpTransport {
     }
 }
 
-/// The innermost causes say more than "error sending request".
+/// Describes an error by its root cause, which is more useful than reqwest's "error sending request".
 pub(super) fn chain(error: &reqwest::Error) -> String {
     if let Some(reason) = tls::reason(error) {
         return reason;

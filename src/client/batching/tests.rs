@@ -1,4 +1,4 @@
-//! Concurrent submissions against a fake server on paused time.
+//! Tests the batching of concurrent submissions against a fake server, with Tokio's clock paused.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use crate::{Error, Options, Request, Transport};
 
 const LATENCY: Duration = Duration::from_millis(10);
 
-/// Stores submissions by key, and names each after its payload.
+/// A fake server that stores submissions by idempotency key, and derives each execution id from the payload.
 #[derive(Default)]
 struct Server {
     is_old: bool,
-    /// Batches that are stored but whose response is lost.
+    /// Number of upcoming batches that the server stores without delivering a response.
     lost_batches: Mutex<u32>,
     stored: Mutex<BTreeMap<String, Value>>,
     requests: Mutex<Vec<String>>,
@@ -96,7 +96,8 @@ fn connect(server: Server) -> (Client, Arc<Server>) {
     (client, server)
 }
 
-/// Submits 100 at once, of which number 50 has the kind `odd`. Checks the others, and returns the result of that one.
+/// Submits 100 jobs concurrently. Job 50 has the kind given in `odd`, and its result is returned. All others must
+/// succeed.
 async fn hundred(client: &Client, odd: Value) -> Result<String, Error> {
     let submit = async |n: usize| {
         let kind = if n == 50 { odd.clone() } else { json!("k") };

@@ -1,4 +1,5 @@
-//! Which node receives each request, over a fake network on paused time.
+//! Tests leader discovery by checking which node receives each request. The network is fake, and Tokio's clock is
+//! paused.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::{ApiToken, Client, Options, Request};
 
 type Headers = Vec<(String, String)>;
 
-/// A node that is not in `nodes` cannot be reached.
+/// A fake network that records every request. A node that is not in `nodes` is unreachable.
 #[derive(Default)]
 struct Network {
     nodes: Mutex<BTreeMap<&'static str, Headers>>,
@@ -29,7 +30,7 @@ impl Network {
         self.nodes.lock().insert(url, headers);
     }
 
-    /// The nodes that received a request with the token, or without it.
+    /// Lists the nodes that received requests with a token (if `has_token`) or without one.
     fn reached(&self, has_token: bool) -> Vec<String> {
         let seen = self.seen.lock();
         let seen = seen.iter().filter(|it| it.token.is_some() == has_token);
@@ -67,7 +68,7 @@ fn connect(servers: &str) -> (Client, Arc<Network>) {
     (client.with_leader_discovery(), network)
 }
 
-/// One request a second.
+/// Sends `count` requests, one per second.
 async fn send(client: &Client, count: usize) {
     for _ in 0..count {
         client.get_schedule("s").await.unwrap();
@@ -123,7 +124,7 @@ async fn behind_a_proxy_an_unreachable_leader_is_probed_less_and_less() {
     network.follower("http://proxy", "http://leader", Some("ours"));
     send(&client, 60).await;
     assert_eq!(network.reached(true), ["http://proxy"; 60]);
-    // After 0, 5, 15 and 35 seconds.
+    // The leader is probed after 0, 5, 15 and 35 seconds.
     assert_eq!(network.reached(false), ["http://leader"; 4]);
 }
 

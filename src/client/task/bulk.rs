@@ -1,6 +1,6 @@
-//! Bulk tasks: collects running jobs into groups, and calls one function for each group.
+//! Implements bulk tasks, which collect running jobs into groups and call one function for each group.
 //!
-//! Callers: `task::registry`. To the worker, each job is an ordinary handler that waits for its own result.
+//! To the worker, each job is an ordinary handler that waits for its own result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct Bulk {
 }
 
 impl Bulk {
-    /// Groups of at most this many jobs, which wait at most a second.
+    /// Sets the maximum number of jobs in a group. By default, a job waits up to one second for its group to fill.
     #[must_use]
     pub const fn max_size(jobs: usize) -> Self {
         Self {
@@ -42,7 +42,7 @@ type Function<A, R> =
     Box<dyn Fn(Vec<(A, Work)>) -> BoxFuture<'static, Vec<Result<R, TaskError>>> + Send + Sync>;
 type Member<A, R> = ((A, Work), oneshot::Sender<Result<R, TaskError>>);
 
-/// The group that is filling.
+/// The group that is still collecting jobs.
 struct Open<A, R> {
     number: u64,
     members: Vec<Member<A, R>>,
@@ -97,7 +97,7 @@ impl<A: Send + 'static, R: Send + 'static> Groups<A, R> {
     fn start(self: &Arc<Self>, open: &mut Open<A, R>, group: u64) {
         if open.number == group {
             open.number += 1;
-            // In a task of its own, it outlives any single job, and its output goes to no single job's log.
+            // Run the group in its own task, so that it outlives any single job and does not write to one job's log.
             tokio::spawn(Arc::clone(self).run(std::mem::take(&mut open.members)));
         }
     }

@@ -1,4 +1,4 @@
-//! A job's own options, and its submission.
+//! Provides the builder that sets the options of a single job and submits it.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -22,7 +22,8 @@ pub struct NewJob<R> {
     body: SubmitExecution,
     payload: Result<Json, Error>,
     key_limit: Option<u32>,
-    /// Whether [`NewJob::unique_key`] was called. A key that is set through `configure` has the server's default.
+    /// Whether a duplicate returns the existing job. [`NewJob::unique_key`] sets this. A key that is set through
+    /// `configure` uses the server's default conflict policy instead.
     returns_existing: bool,
     on_conflict: Option<OnConflict>,
     result: PhantomData<fn() -> R>,
@@ -44,7 +45,7 @@ impl<R> NewJob<R> {
         }
     }
 
-    /// Runs the job after this time.
+    /// Runs the job after this delay.
     pub fn delay(self, delay: Duration) -> Self {
         self.configure(|body| body.delay = Some(Span(delay.into())))
     }
@@ -205,7 +206,7 @@ async fn limit_key(client: &Client, key: &str, slots: u32) -> Result<(), Error> 
     }
     let stored = client.get_key(key).await?.value;
     if stored.max_leased != Some(slots) {
-        // The request replaces all limits, and an operator may have set a rate.
+        // Keep the stored rate limit, which an operator may have set, because the request replaces all limits.
         let limits = KeyLimits {
             max_leased: Some(slots),
             rate: stored.rate,

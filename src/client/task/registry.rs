@@ -1,4 +1,4 @@
-//! The worker's side of typed tasks: one handler that runs the function registered for each kind.
+//! Runs typed tasks in a worker. One handler dispatches each job to the function registered for its kind.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use super::{Task, values};
 use crate::worker::{Handler, Outcome, Settings, Work};
 use punctual_wire::Json;
 
-/// Leaves room for JSON escapes within the limit of an error's details.
+/// Maximum length of a stack trace. Even with JSON escapes, it fits the size limit for error details.
 const STACK_CHARS_MAX: usize = 6_000;
 
 type Function = Box<dyn Fn(Work) -> BoxFuture<'static, Outcome> + Send + Sync>;
@@ -29,7 +29,7 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// No tasks yet.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -111,7 +111,7 @@ impl Handler for Tasks {
         let kind = work.lease().kind.as_str();
         match self.functions.get(kind) {
             Some(function) => function(work).await,
-            // Another worker may have it, for example during a deploy.
+            // The failure is retryable, because another worker may know this task, for example during a deploy.
             None => Outcome::fail("UnknownTask", format!("this worker has no task {kind}")),
         }
     }

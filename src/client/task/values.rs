@@ -1,6 +1,5 @@
-//! Arguments and results as JSON. A value arrives intact, or an error names the field that would change.
-//!
-//! Callers: `task`.
+//! Converts task arguments and results to and from JSON. A value either arrives intact, or an error names the field
+//! that would change.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -31,14 +30,15 @@ pub(super) fn encode<T: Serialize>(
             .flatten()
     };
     match read_back {
-        // A type may have its own way to read `null` as `Some(None)`, so the comparison decides.
+        // A custom deserializer may read `null` as `Some(None)`, so reject the value only if the round trip changes it.
         Some(read_back) => read_back(value, &json).map_err(|why| flaw().unwrap_or(why))?,
         None => flaw().map_or(Ok(()), Err)?,
     }
     Ok(json)
 }
 
-/// The job has succeeded, and failing it would repeat its work. So a note replaces a result that would change.
+/// Encodes a result. If JSON would change it, a note is stored instead, because failing a successful job would repeat
+/// its work.
 pub(super) fn encode_result<T: Serialize>(result: &T, read_back: Option<ReadBack<T>>) -> Json {
     encode(result, read_back).unwrap_or_else(|why| {
         tracing::warn!(why, "a job's result was not stored");
@@ -46,7 +46,7 @@ pub(super) fn encode_result<T: Serialize>(result: &T, read_back: Option<ReadBack
     })
 }
 
-/// Never returns the note of a result that was left out, although a lenient type could parse it.
+/// Decodes a result. The note that replaces an omitted result is always an error, even if `T` could parse it.
 pub(super) fn decode_result<T: DeserializeOwned>(json: &Json) -> Result<T, serde_json::Error> {
     #[derive(Deserialize)]
     struct Note {
@@ -92,8 +92,8 @@ pub(super) fn read_back<T: DeserializeOwned + PartialEq + Debug>(
     ))
 }
 
-/// Counts the lines of a value's debug output by the field that they are in. Order is ignored, because that of a `HashMap`
-/// differs between equal values.
+/// Counts the lines of a value's debug output, keyed by field path and text. Order is ignored, because equal `HashMap`s
+/// can print in different orders.
 fn lines(value: &impl Debug) -> BTreeMap<(String, String), usize> {
     let text = format!("{value:#?}");
     let mut counts = BTreeMap::new();
@@ -138,7 +138,8 @@ pub(super) fn digest(json: &Json) -> String {
         .concat()
 }
 
-/// Numbers keep their text, because a `serde_json::Value` would round different 128-bit integers to the same float.
+/// Sorts the keys of all objects in `json`. Numbers keep their text, because a `serde_json::Value` would round
+/// different 128-bit integers to the same float.
 fn sorted(json: &str) -> String {
     if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
         let members = members.into_iter().map(|(name, value)| {

@@ -1,4 +1,4 @@
-//! The options of typed tasks, and what their handles return.
+//! Tests the options of typed tasks, and the results that job handles return.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! A token that is rotated while a client runs.
+//! Tests rotating the token file while a client runs.
 
 use super::*;
 
@@ -18,7 +18,7 @@ async fn a_rejected_token_is_replaced_by_the_one_in_its_file() {
         options,
     );
     let job = SubmitExecution::default();
-    // An unchanged file and a half-written one are not worth a second request.
+    // The client does not retry if the token file is unchanged or only half written.
     for text in ["old", ""] {
         std::fs::write(&path, text).unwrap();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! A task gets the value that was sent, or enqueueing fails.
+//! Tests that a task either receives exactly the value that was sent, or fails to enqueue.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::*;
 use crate::task::Task;
 
-/// What the worker would get.
+/// Returns the arguments as the worker would receive them.
 fn received<A: Serialize + DeserializeOwned>(task: &Task<A>, sent: &A) -> Result<A, String> {
     let job = task
         .with(sent)

@@ -1,6 +1,6 @@
-//! One handler from grant to outcome.
+//! Runs the handler for one lease, and passes its outcome to the worker's main loop.
 //!
-//! Callers: `worker::run` spawns one per lease. Invariant: exactly one [`Ended`] is sent per lease.
+//! Invariant: exactly one [`FinishedAttempt`] is sent per lease.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use tokio::task::{JoinError, JoinHandle};
 use super::held::{Held, Stop};
 use super::{Handler, Outcome, Work};
 
-/// A handler ended.
+/// The message that tells the worker's main loop that a handler has ended.
 pub(super) struct Ended {
     pub(super) held: Arc<Held>,
-    /// What to report; `None`: the lease is over, nothing can be reported.
+    /// The outcome to report. It is `None` if the lease has already ended, so that nothing can be reported.
     pub(super) outcome: Option<Outcome>,
     pub(super) took: std::time::Duration,
 }
 
-/// Runs the handler, and ends it when its time is over.
+/// Runs the handler, and aborts it when its lease or time limit ends.
 pub(super) async fn attend<H: Handler>(
     held: Arc<Held>,
     handler: Arc<H>,
@@ -51,7 +51,7 @@ pub(super) async fn attend<H: Handler>(
         held.flush_progress().await;
     }
     let took = began.elapsed();
-    // The loop is gone only when the worker is: then nobody is left to report.
+    // Sending fails only if the worker has stopped, and then the outcome cannot be reported anyway.
     let _worker_gone = ended.send(Ended {
         held,
         outcome,
@@ -66,7 +66,7 @@ async fn finish(mut task: AbortOnDrop, held: &Held) -> Option<Outcome> {
         why = held.must_end() => why,
     };
     task.0.abort();
-    // It may have finished in the same moment: then its own outcome counts.
+    // The handler may have finished just before the abort. In that case, its own outcome is used.
     let done = (&mut task.0).await;
     let lease = held.reference();
     tracing::warn!(execution = lease.execution_id, attempt = lease.attempt, %why, "the worker aborted a job's handler");
@@ -97,7 +97,7 @@ fn outcome_of(done: Result<Outcome, JoinError>) -> Outcome {
     Outcome::fail("Panic", message)
 }
 
-/// A task of its own, so that a panic in a handler is one failed attempt and not the end of the worker.
+/// Runs a handler in its own task, so that a panic fails one attempt instead of stopping the worker.
 #[allow(
     clippy::disallowed_methods,
     reason = "a worker runs on its program's tokio, outside the simulation"

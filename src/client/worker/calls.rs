@@ -1,4 +1,4 @@
-//! The calls that a worker makes, as a trait, so that tests need no server.
+//! Defines the worker's API requests as a trait, so that tests need no server.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use punctual_wire::{
 
 pub(super) type Claimed = Extended<ClaimResult, ClaimResultAdded>;
 
-/// The worker's calls. Each is tried once; the loop repeats it.
+/// The API requests that a worker makes. Each is sent once, and the worker's loop handles retries.
 pub trait LeaseCalls: Send + Sync + 'static {
-    /// Claims from `claim.queues`; answers when there are leases or after `claim.wait_ms`.
+    /// Claims jobs from `claim.queues`. Returns as soon as jobs are available, or after `claim.wait_ms`.
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>>;
-    /// Renews; gives up after `limit`.
+    /// Renews leases, with the timeout `limit`.
     fn renew(
         &self,
         body: RenewLeases,
         limit: Duration,
     ) -> BoxFuture<'_, Result<ReportResults, Error>>;
-    /// Reports what became of leases; one that is over says so in its own result.
+    /// Reports job outcomes. Each lease has its own result, which says if it had already ended.
     fn report(&self, body: ReportLeases) -> BoxFuture<'_, Result<ReportResults, Error>>;
-    /// Tells the server that this worker claims no more; ends its polls.
+    /// Tells the server that this worker has stopped claiming jobs, which ends its long polls.
     fn drain<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
-    /// Signs off; gives back whatever the server still counts as held.
+    /// Deregisters the worker, and releases any leases that the server still has for it.
     fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
-    /// [`LeaseCalls::claim`] with the last output of the reported leases. By default it says that logs are not accepted, and
-    /// the worker then discards all output.
+    /// Like [`LeaseCalls::claim`], but also sends the remaining log output of the reported jobs. The default
+    /// implementation reports that the server accepts no logs, so the worker discards all output.
     fn claim_with_logs(
         &self,
         claim: Claim,
@@ -41,7 +41,7 @@ pub trait LeaseCalls: Send + Sync + 'static {
         Box::pin(async move { Ok(Extended::new(answer.await?, ClaimResultAdded::default())) })
     }
 
-    /// [`LeaseCalls::report`] with the last output of the reported leases.
+    /// Like [`LeaseCalls::report`], but also sends the remaining log output of the reported jobs.
     fn report_with_logs(
         &self,
         body: ReportLeases,
@@ -128,10 +128,10 @@ impl LeaseCalls for Client {
     }
 }
 
-/// Payloads keep their text, which a flattened [`Extended`] cannot do. So the added fields are read apart, in the usual case
-/// without parsing the response again.
+/// Reads the fields of a claim response that `ClaimResult` lacks, usually without parsing the response again. They are
+/// read separately because a flattened [`Extended`] cannot keep the exact JSON text of payloads.
 fn added_to_claim(answer: &Answer<ClaimResult>) -> ClaimResultAdded {
-    // A follow-up's `batch` has a `batch_id` too, and so has every lease with a `host`.
+    // Searching for these two names is enough: a lease with a `batch` or a `host` always contains `batch_id` too.
     let has_links = [r#""parents""#, r#""batch_id""#].map(|name| answer.text.contains(name));
     if has_links.contains(&true) || !answer.text.ends_with(r#","accepts_logs":true}"#) {
         return answer.added();

@@ -1,6 +1,5 @@
-//! A worker's state as its health check shows it, and the HTTP server for that check.
-//!
-//! Callers: `worker::run` serves it for as long as its loop runs; claims and renewals update it.
+//! Tracks the worker's health, and serves it at `/healthz` and `/readyz` while the worker runs. Claims and renewals
+//! update the state.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::Error;
 
 const CONNECTIONS_MAX: usize = 64;
 const CONNECTION_TIME: Duration = Duration::from_secs(5);
-/// Accepting fails, for example, while the process has no free file descriptors.
+/// Delay after a failed `accept`, which happens, for example, when the process has no free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]

@@ -1,14 +1,13 @@
-//! Leases that this worker holds, and until when.
+//! Tracks the leases that this worker holds, with their deadlines and renewal times.
 //!
-//! Callers: `worker::{run, renew, attempt}`, and handlers through [`super::Work`].
 //! Invariants:
-//! 1. All instants are monotonic. A lease's deadline counts from when the request was **sent**, so that it is over here
-//!    before it is over there, and only an accepted renewal moves it.
-//! 2. A claim may wait long before it is answered, and when in that time the lease began is not known here: such a
-//!    lease is unconfirmed, and a renewal has to be accepted before its handler starts.
-//! 3. The attempt's time limit counts from when an answer was **received**: a person chose it for the work, and neither
-//!    the wait for work nor a tenth in reserve may shorten it. It is no promise to others: the server ends the attempt
-//!    by its own clock, and this side follows by the shortest way that an answer has taken so far.
+//! 1. All times use the monotonic clock. A lease's deadline counts from when the request was **sent**, so the lease
+//!    ends on the worker before it ends on the server. Only an accepted renewal moves the deadline.
+//! 2. After a long poll, the worker cannot tell when the lease began. Such a lease is unconfirmed, and its handler
+//!    starts only after the server has accepted a renewal.
+//! 3. The attempt's time limit counts from when the response was **received**. The user chose that limit for the job,
+//!    so neither the long poll nor the 10 % safety margin may shorten it. Safety does not depend on it: the server ends
+//!    the attempt by its own clock, and the worker follows with the latency of the fastest response so far.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,23 +22,24 @@ use super::health::Health;
 use super::log::Buffer;
 use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseAdded, LeaseRef, RenewItem};
 
-/// How long new progress waits for more, so that a job sends at most two renewals a second.
+/// How long progress updates are collected before sending, so that a job sends at most two renewals a second.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
-/// Longest time for which a report waits for the job's last progress.
+/// Maximum time that a job's outcome report waits for its last progress update to be sent.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Enough for the other jobs of the same claim to start.
+/// How long a job on its last attempt waits for its bulk group: just enough for the other jobs of the same claim to
+/// start.
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
 
 /// Why a handler should stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Somebody asked for a cancel. Success still counts; anything else ends as cancelled.
+    /// Cancellation was requested. The job can still succeed, but any other outcome counts as cancelled.
     CancelRequested,
-    /// The lease is over on the server, for this reason; a report would change nothing.
+    /// The server has ended the lease for the given reason, so reporting an outcome would have no effect.
     LeaseLost(String),
     /// The lease could not be renewed and is about to end.
     LeaseEnding,
-    /// The attempt's time is up.
+    /// The attempt has reached its time limit.
     TimedOut,
     /// The worker is being stopped.
     Shutdown,
@@ -59,14 +59,14 @@ impl fmt::Display for Stop {
     }
 }
 
-/// Where a held lease stands on this side.
+/// The stage that a lease has reached on the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Its handler runs.
+    /// The handler is running.
     Running,
-    /// Its handler ended; a report waits to be sent.
+    /// The handler has ended, and its outcome has not been sent yet.
     Ended,
-    /// The report is under way.
+    /// The request that reports the outcome is in flight.
     Reporting,
 }
 
@@ -76,13 +76,14 @@ struct State {
     lease: Duration,
     deadline: Instant,
     renew_at: Instant,
-    /// Until then, at most, the server may have it as live; `None`: confirmed.
+    /// For an unconfirmed lease, the latest time at which it can still be valid on the server. `None` once it is
+    /// confirmed.
     unconfirmed_until: Option<Instant>,
     stop: Option<Stop>,
     hard_stop_at: Option<Instant>,
     /// When the attempt's time limit is reached, at the latest.
     time_up: Option<Instant>,
-    /// Progress that waits for a renewal.
+    /// The progress update to send with the next renewal.
     progress: Option<Json>,
     /// Whether a renewal with progress is under way.
     is_sending_progress: bool,
@@ -92,7 +93,7 @@ impl State {
     /// Brings the next renewal forward if there is progress to send.
     fn schedule_progress(&mut self) {
         if self.progress.is_some() {
-            // A job that has ended sets no more.
+            // A finished job makes no more progress updates, so send its last one at once.
             let delay = if self.phase == Phase::Running {
                 PROGRESS_DELAY
             } else {
@@ -103,23 +104,24 @@ impl State {
     }
 }
 
-/// One lease.
+/// A lease that this worker holds, with its deadlines and its job's log buffer.
 pub(super) struct Held {
     lease: Lease,
     pub(super) added: LeaseAdded,
     pub(super) table: Weak<Table>,
-    /// Its claim asked for start confirmation: until it is renewed, losing it costs no attempt.
+    /// Whether the claim asked for start confirmation. If so, losing the lease before its first renewal does not use up
+    /// an attempt.
     pub(super) needs_confirmation: bool,
     reference: LeaseRef,
     stop_grace: Duration,
-    /// Most time between the notice and the end that a time limit makes.
+    /// Maximum time by which the handler is told to stop ahead of the attempt's time limit.
     limit_notice: Duration,
     state: watch::Sender<State>,
     log: Mutex<Buffer>,
 }
 
 impl Held {
-    /// From a claim's answer; `sent` is when the claim was sent.
+    /// Starts tracking a lease from a claim response. `sent` is when the claim was sent.
     pub(super) fn new(
         lease: Lease,
         sent: Instant,
@@ -128,7 +130,7 @@ impl Held {
     ) -> Self {
         let left = Duration::from_millis(lease.expires_in_ms);
         let limit = limit_left(&lease, server_time);
-        // What ends first is told, and a time limit may be that: then the lease itself lasts longer.
+        // `expires_in_ms` is capped by the attempt's time limit. In that case, use the lease's full length instead.
         let length = match limit {
             Some(limit) if limit <= left => length_of(&lease),
             _ => left,
@@ -154,7 +156,7 @@ impl Held {
             table: Weak::new(),
             needs_confirmation: false,
             stop_grace,
-            // A tenth: most of the time is for the work.
+            // Use only a tenth of the time limit for stopping, so that the job keeps most of it.
             limit_notice: limit.unwrap_or_default() / 10,
             state: watch::Sender::new(state),
             log: Mutex::default(),
@@ -186,8 +188,8 @@ impl Held {
         }
     }
 
-    /// For a job that has ended: sends its last progress, because the server stores progress only from renewals. It gives up
-    /// in time for the report, which matters more.
+    /// Sends a finished job's last progress update, because the server stores progress only from renewals. Gives up
+    /// early enough to report the outcome, which matters more.
     pub(super) async fn flush_progress(&self) {
         let is_settled = |s: &State| {
             (s.progress.is_none() && !s.is_sending_progress)
@@ -230,7 +232,7 @@ impl Held {
         }
     }
 
-    /// A crash of the worker would make the job a dead letter.
+    /// Whether this is the job's last attempt, so that a worker crash would make it a dead letter.
     pub(super) const fn is_last_attempt(&self) -> bool {
         self.lease.attempt == self.lease.max_attempts
     }
@@ -251,8 +253,8 @@ impl Held {
         }
     }
 
-    /// Waits while a renewal is due, so that handlers that block one after another leave time for it. `false`: the handler
-    /// was told to stop meanwhile.
+    /// Waits until a due renewal has been attempted, so that a series of blocking handlers cannot starve renewals.
+    /// Returns `false` if the handler was told to stop meanwhile.
     pub(super) async fn renewal_tried(&self) -> bool {
         let is_tried = |s: &State| Instant::now() < s.renew_at;
         let mut watch = self.state.subscribe();
@@ -276,7 +278,7 @@ impl Held {
         at.saturating_duration_since(Instant::now())
     }
 
-    /// Tells the handler to stop; it is dropped after the grace unless the reason is a request.
+    /// Tells the handler to stop. It is aborted after the grace period, unless the reason is a cancellation request.
     pub(super) fn stop(&self, why: Stop) {
         let grace = self.grace();
         self.state.send_modify(|s| {
@@ -290,7 +292,7 @@ impl Held {
         });
     }
 
-    /// A renewal was accepted: the lease has its whole length again.
+    /// Records an accepted renewal, which restores the lease's full length.
     pub(super) fn renewed(&self, sent: Instant, server_time: Option<ServerTime>) {
         let length = length_of(&self.lease);
         let time_up = limit_left(&self.lease, server_time).map(|limit| Instant::now() + limit);
@@ -301,12 +303,14 @@ impl Held {
             s.unconfirmed_until = None;
             s.is_sending_progress = false;
             s.schedule_progress();
-            // Each answer tells the same end; the one that travelled fastest tells it best.
+            // Every response reports the same time limit. The earliest estimate had the least latency, so it is the
+            // best.
             s.time_up = s.time_up.into_iter().chain(time_up).min();
         });
     }
 
-    /// A renewal failed: try again in a moment. `unsent` progress goes with it, unless the handler has set a newer value.
+    /// Schedules a retry after a failed renewal. The retry includes the `unsent` progress, unless the handler has set a
+    /// newer value.
     pub(super) fn renewal_failed(&self, pause: Duration, unsent: Option<Json>) {
         self.state.send_modify(|s| {
             s.renew_at = Instant::now() + pause.min(s.lease / 6);
@@ -396,7 +400,7 @@ impl Held {
         }
     }
 
-    /// Resolves when the lease is known to live (`true`), or will never be (`false`).
+    /// Waits until the lease is confirmed (`true`), or can no longer be confirmed (`false`).
     pub(super) async fn confirmed(&self) -> bool {
         let mut watch = self.state.subscribe();
         loop {
@@ -421,7 +425,7 @@ impl Held {
         }
     }
 
-    /// Resolves when the handler must be gone.
+    /// Waits until the handler must be aborted, and returns the reason.
     pub(super) async fn must_end(&self) -> Stop {
         let mut watch = self.state.subscribe();
         loop {
@@ -435,7 +439,7 @@ impl Held {
     }
 }
 
-/// Nine tenths of what was left, from when the request was sent.
+/// Computes a lease's local deadline: 90 % of its remaining time, counted from when the request was sent.
 fn deadline(sent: Instant, left: Duration) -> Instant {
     sent + left - left / 10
 }
@@ -445,25 +449,25 @@ const fn length_of(lease: &Lease) -> Duration {
     Duration::from_millis(lease.lease_ms)
 }
 
-/// Time until the server ends the attempt because its limit is reached, when the answer was made.
+/// Returns how much of the attempt's time limit remained when the server created the response.
 fn limit_left(lease: &Lease, server_time: Option<ServerTime>) -> Option<Duration> {
     let (deadline, now) = lease.deadline_at.zip(server_time)?;
     Some(deadline.0.since(now.0).to_duration())
 }
 
-/// All leases held.
+/// All leases that this worker holds.
 #[derive(Default)]
 pub(super) struct Table {
     leases: Mutex<BTreeMap<LeaseRef, Arc<Held>>>,
-    /// The renewal task looks again.
+    /// Wakes the renewal task.
     changed: Notify,
-    /// The task that sends logs looks again.
+    /// Wakes the task that sends logs.
     pub(super) logged: Arc<Notify>,
     pub(super) health: Arc<Health>,
 }
 
 impl Table {
-    /// `false` when it is held already.
+    /// Adds a lease. Returns `false` if the worker already holds it.
     pub(super) fn insert(&self, held: Arc<Held>) -> bool {
         let mut leases = self.leases.lock();
         if leases.contains_key(held.reference()) {
@@ -490,12 +494,12 @@ impl Table {
         self.changed.notified().await;
     }
 
-    /// The renewal task looks again, because a lease has become renewable.
+    /// Wakes the renewal task, because a lease may need renewing sooner.
     pub(super) fn wake(&self) {
         self.changed.notify_one();
     }
 
-    /// The earliest instant at which a lease wants to be renewed.
+    /// The earliest time at which any lease is due for renewal.
     pub(super) fn next_renewal(&self) -> Option<Instant> {
         self.leases
             .lock()
@@ -504,7 +508,7 @@ impl Table {
             .min()
     }
 
-    /// Renewals that are due by `now`, with those that will be within a tenth of their lease; and the shortest lease.
+    /// Collects up to `max` renewals that are due by `now`, or will be due within a tenth of their lease's length.
     pub(super) fn due_renewals(&self, now: Instant, max: usize) -> Option<DueRenewals> {
         let mut due = DueRenewals {
             leases: Vec::new(),
@@ -525,7 +529,7 @@ impl Table {
     }
 }
 
-/// One call's worth of renewals; `leases` and `items` go together.
+/// The renewals for one request. `leases` and `items` have the same order.
 pub(super) struct DueRenewals {
     pub(super) leases: Vec<Arc<Held>>,
     pub(super) items: Vec<RenewItem>,

@@ -1,7 +1,9 @@
-//! A job's log on the worker's side: what handlers write to, and the task that sends it.
+//! Collects the log output that handlers write, and sends it to the server in the background.
 //!
-//! Invariants: writing never waits for the server and never fails; one append is under way at a time; output that no append
-//! has delivered when its handler ends travels with the report.
+//! Invariants:
+//! 1. Writing never waits for the server, and never fails.
+//! 2. Only one append request is in flight at a time.
+//! 3. Output that is still unsent when a handler ends is sent with the job's outcome report.
 
 mod buffer;
 mod carried;
@@ -20,13 +22,13 @@ use punctual_wire::{AppendLogs, LeaseRef, ReportStatus};
 pub(super) use buffer::Buffer;
 pub(super) use carried::{post_with_logs, size_of};
 
-/// How long output waits for more, or for the report of a short job.
+/// How long output is buffered, so that it can be sent with more output, or with the outcome of a short job.
 const GATHER: Duration = Duration::from_millis(400);
-/// Pause between two appends.
+/// Minimum delay between two append requests.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Output in one request. In base64 it stays below nginx's default body limit of 1 MiB.
+/// Maximum bytes of output in one request. In Base64, this stays below nginx's default body limit of 1 MiB.
 const REQUEST_BYTES: usize = 512 * 1024;
-/// Smallest share of a request; with more leases than fit, they take turns.
+/// Minimum number of bytes that one job may use in a request. If not all jobs fit, they take turns.
 const SHARE_MIN: usize = 16 * 1024;
 const LEASES_MAX: usize = 400;
 

@@ -1,29 +1,28 @@
-//! The worker's side of the lease protocol: claim, run, renew, report, drain.
+//! Implements the worker: a loop that claims jobs, runs a [`Handler`] for each, renews their leases and reports their
+//! outcomes. `punctual worker` is this loop with a handler that starts processes ([`process`]).
 //!
-//! Purpose: a loop that runs a [`Handler`] for each lease and keeps the promises a worker makes; `punctual worker`
-//! is this loop with a handler that starts processes ([`process`]).
-//! Callers: `cli::worker`, programs that use this crate. It uses `client` and `wire` only.
 //! Invariants:
-//! 1. A handler runs only while the lease is known to live: its time is counted on the monotonic clock from when the
-//!    request was **sent**, less a tenth. At that moment, at the latest, the handler's future is dropped. A lease that
-//!    came late in a long poll is renewed before its handler starts. The attempt's time limit counts from when the answer
-//!    was **received**: the work gets all of it.
-//! 2. Leases are renewed every third of their length by a task of their own, which neither claims nor handlers delay. Handlers
-//!    that block every thread of the runtime do delay it, so no handler starts while its renewal is due. Long blocking work
-//!    belongs in `spawn_blocking`.
-//! 3. Every handler that ends is reported until the server has answered or a minute after the lease is over; while
-//!    no report of it is under way, its lease is renewed.
+//! 1. A handler runs only while its lease is known to be valid. The worker uses 90 % of the lease, counted on the
+//!    monotonic clock from when the request was **sent**, and then drops the handler's future. A lease that arrives
+//!    late in a long poll is renewed before its handler starts. The attempt's time limit counts from when the response
+//!    was **received**, so the job gets its full time.
+//! 2. A separate task renews each lease after a third of its length, so neither claims nor handlers delay renewals.
+//!    Handlers that block every runtime thread do delay them, so no handler starts while its renewal is due. Long
+//!    blocking work belongs in `spawn_blocking`.
+//! 3. Each outcome report is retried until the server responds, or until a minute after the lease has ended. The lease
+//!    is still renewed while its report is not in flight.
 //! 4. At most [`Settings::slots`] handlers run at a time.
-//! 5. A claim without an answer is repeated with the same request id, so a lease in a lost answer is not lost.
-//! 6. While jobs are short it claims a few more than it has free slots, and releases those that do not start soon.
-//! 7. Progress, a result or an error that the server rejects affects its own job only.
+//! 5. A claim that gets no response is retried with the same request id, so a lost response loses no lease.
+//! 6. While jobs are short, the worker claims a few more than it has free slots, and releases those that do not start
+//!    soon.
+//! 7. If the server rejects a job's progress, result or error, no other job is affected.
 //! 8. New progress is sent with a renewal within a second, and before the job's report.
-//! 9. After its first successful request, the worker retries every response that is not Punctual's.
+//! 9. After its first successful request, the worker retries whenever a response does not come from Punctual.
 //!
 //! ```text
-//! claim ──► handler runs ──► report ──► claim carries the reports of those that ended
+//! claim ──► handler runs ──► report ──► the next claim includes pending reports
 //!   ▲          │  ▲
-//!   │   renew task: lease/3, progress up, cancel notice down
+//!   │   renewal task: every lease/3, sends progress, receives cancellations
 //!   └── free slots
 //! ```
 //!
@@ -36,7 +35,7 @@
 //! async fn send(work: Work) -> Outcome {
 //!     let to: String = match work.payload() {
 //!         Ok(to) => to,
-//!         // The same payload will not become right by trying again.
+//!         // Retrying cannot fix an invalid payload.
 //!         Err(error) => return Outcome::fail_for_good("Payload", error.to_string()),
 //!     };
 //!     tokio::select! {
@@ -44,7 +43,7 @@
 //!             Ok(()) => Outcome::success(),
 //!             Err(error) => Outcome::fail("Smtp", error),
 //!         },
-//!         // A cancel was asked for, or the lease is about to end.
+//!         // The job was cancelled, or the lease is about to end.
 //!         stop = work.stopped() => Outcome::fail("Stopped", stop.to_string()),
 //!     }
 //! }
@@ -88,38 +87,39 @@ pub use log::{LogWriter, log_writer};
 pub(crate) use report::left_out;
 pub use shutdown::{Drain, Shutdown, drain_on_signals, shutdown};
 
-/// Longest result that is kept, in bytes of JSON.
+/// Maximum size of a stored result, in bytes of JSON.
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
 
 /// The worker label that names its machine. A schedule with `each: host` runs once for each of its values.
 pub const HOST_LABEL: &str = "host";
 
-/// What a worker is told.
+/// Configuration of a worker.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Unique per process start; drawn by [`Settings::for_queues`].
+    /// The worker's id, which must be unique for each process start. [`Settings::for_queues`] generates one.
     pub worker_id: String,
     /// Queues in order of preference, unless the handler sets [`Handler::ROTATES_QUEUES`]; at least one.
     pub queues: Vec<String>,
-    /// Handlers at a time, 1 to 1,000.
+    /// Maximum number of jobs that run at once, 1 to 1,000.
     pub slots: u32,
     /// Length of each lease, 1 s to 24 h.
     pub lease: Duration,
-    /// How long a claim waits for work, at most 60 s; cut to a third of the lease, because a lease counts from when its
-    /// claim was sent.
+    /// How long a claim waits for jobs, up to 60 s. It is capped at a third of the lease, because a lease counts from
+    /// when its claim was sent.
     pub wait: Duration,
-    /// Kinds that the handler can do; `None`: all.
+    /// The job kinds that the handler supports. `None` accepts every kind.
     pub kinds: Option<Vec<String>>,
-    /// Labels that it shows to executions with `requires`; at most 32.
+    /// The worker's labels, which are matched against each job's `requires`. The maximum is 32.
     pub labels: BTreeMap<String, String>,
-    /// Time between the notice to stop and the end of a handler, at most a fifth of the lease.
+    /// Time between telling a handler to stop and aborting it. It is capped at a fifth of the lease.
     pub stop_grace: Duration,
-    /// After a drain began, handlers are stopped when this has passed; `None`: they finish.
+    /// How long a draining worker waits for running jobs before it stops them. `None` lets them finish.
     pub drain_timeout: Option<Duration>,
 }
 
 impl Settings {
-    /// One slot, leases of 30 s, polls of 20 s, five seconds to stop, a fresh worker id.
+    /// Creates default settings: one slot, 30 s leases, 20 s long polls, a 5 s grace period for stopping, and a new
+    /// worker id.
     pub fn for_queues<Q: Into<String>>(queues: impl IntoIterator<Item = Q>) -> Self {
         Self {
             worker_id: fresh_worker_id(),
@@ -142,7 +142,8 @@ pub fn host_name() -> Option<String> {
     Some(system.nodename().to_string_lossy().into_owned()).filter(|name| !name.is_empty())
 }
 
-/// Host name, process id and random bits: for people to recognise, and unique per process start.
+/// Generates a worker id from the host name, the process id and random bits. It is easy to recognise, and unique for
+/// each process start.
 #[must_use]
 pub fn fresh_worker_id() -> String {
     let name = host_name().unwrap_or_default();
@@ -166,16 +167,17 @@ pub fn fresh_worker_id() -> String {
     )
 }
 
-/// Does the work of one lease.
+/// The code that a worker runs for each job.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether it ends its lease by a call of its own before it succeeds, as a provider does. Its successes are then not
-    /// reported, and count in [`Summary::lost`].
+    /// Whether a successful handler ends its lease with its own request, as provider adapters do. The worker then does
+    /// not report successes, and counts them in [`Summary::lost`].
     const ENDS_LEASE: bool = false;
 
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
     const ROTATES_QUEUES: bool = false;
 
-    /// Runs until done. The future is dropped when the lease ends first; [`Work::stopped`] tells a little earlier.
+    /// Runs one job. If the lease ends first, the future is dropped. [`Work::stopped`] gives a warning shortly before
+    /// that.
     fn run(&self, work: Work) -> impl Future<Output = Outcome> + Send;
 }
 
@@ -189,23 +191,23 @@ where
     }
 }
 
-/// One lease as its handler sees it; cheap to clone.
+/// A handler's view of its running job. Cloning is cheap.
 #[derive(Clone)]
 pub struct Work {
     held: Arc<Held>,
 }
 
 impl Work {
-    /// What the server told about it. Pass `fencing_token` to every system that the work touches.
+    /// The job's lease, as the server granted it. Pass its `fencing_token` to every system that the job touches.
     #[must_use]
     pub fn lease(&self) -> &Lease {
         self.held.lease()
     }
 
-    /// The payload as the wanted type.
+    /// Parses the payload as `T`.
     ///
     /// # Errors
-    /// What in the payload does not fit the type.
+    /// The parse error, if the payload does not match `T`.
     pub fn payload<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         self.lease().payload.parse()
     }
@@ -275,7 +277,8 @@ impl Work {
         self.held.time_left()
     }
 
-    /// Resolves after `wait`, or sooner if the job must not be kept waiting before its work begins.
+    /// Sleeps for `wait`, but returns early if the job is short of time or attempts, is told to stop, or the worker
+    /// drains.
     pub(crate) async fn may_wait_no_longer(&self, wait: Duration) {
         tokio::select! {
             () = tokio::time::sleep(wait.min(self.held.longest_wait())) => {}
@@ -294,32 +297,32 @@ impl fmt::Debug for Work {
 /// How a handler ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// Done; the result is kept with the execution.
+    /// The job succeeded. Its result is stored with the execution.
     Success {
-        /// At most [`RESULT_MAX`] bytes of JSON.
+        /// The job's result, up to [`RESULT_MAX`] bytes of JSON.
         result: Json,
     },
-    /// Failed; an attempt is spent.
+    /// The job failed, which uses up an attempt.
     Failure {
-        /// Why. Its `type` is compared with `retry.non_retryable`.
+        /// The error. Its `type` is compared with `retry.non_retryable`.
         error: WorkerError,
-        /// `false`: dead-letter at once.
+        /// Whether the job may be retried. If not, it becomes a dead letter at once.
         retryable: bool,
-        /// The worker's own delay before the next attempt, cut to `max_backoff`; `None`: as the retry policy says.
+        /// Overrides the delay before the next attempt, up to `max_backoff`. `None` follows the retry policy.
         retry_in: Option<Duration>,
     },
-    /// Given back: no attempt is spent, however often.
+    /// The job returns to its queue. This never uses up an attempt.
     Release {
-        /// How long it rests before it may be leased again; at most 24 h. After a hundred releases without a delay it
-        /// backs off.
+        /// Delay before the job can be claimed again, up to 24 h. After a hundred releases without a delay, the server
+        /// applies a backoff.
         delay: Duration,
-        /// Why, in words for people; at most 1 KiB.
+        /// A human-readable reason, up to 1 KiB.
         reason: String,
     },
 }
 
 impl Outcome {
-    /// The work is done, and there is no result to keep.
+    /// Creates a success without a result.
     #[must_use]
     pub fn success() -> Self {
         Self::Success {
@@ -327,8 +330,8 @@ impl Outcome {
         }
     }
 
-    /// The work is done; the result, at most [`RESULT_MAX`] bytes of JSON, is kept with the execution. A value that
-    /// cannot be JSON is replaced by a note: a failure would lead to the finished work being done again.
+    /// Creates a success with a result of up to [`RESULT_MAX`] bytes of JSON. A value that cannot be serialised is
+    /// replaced by a note, because a failure would repeat the finished job.
     #[must_use]
     pub fn success_with<T: serde::Serialize + ?Sized>(result: &T) -> Self {
         let result = Json::from_value(result);
@@ -337,7 +340,7 @@ impl Outcome {
         }
     }
 
-    /// Failed; to be tried again as the retry policy says.
+    /// Creates a failure that is retried according to the retry policy.
     pub fn fail(kind: impl Into<String>, message: impl Into<String>) -> Self {
         Self::Failure {
             error: WorkerError {
@@ -350,7 +353,7 @@ impl Outcome {
         }
     }
 
-    /// Failed; trying again is useless.
+    /// Creates a permanent failure, which is not retried.
     pub fn fail_for_good(kind: impl Into<String>, message: impl Into<String>) -> Self {
         match Self::fail(kind, message) {
             Self::Failure {
@@ -365,22 +368,22 @@ impl Outcome {
     }
 }
 
-/// What a worker did from start to end.
+/// Job counts for a worker's whole run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Leases that it was given.
+    /// Number of jobs claimed.
     pub claimed: u64,
     /// Completions that the server accepted.
     pub succeeded: u64,
     /// Failures that the server accepted.
     pub failed: u64,
-    /// Leases that it gave back.
+    /// Number of jobs returned to their queue.
     pub released: u64,
-    /// Leases that were over before they could be reported.
+    /// Number of leases that ended before their outcome could be reported.
     pub lost: u64,
 }
 
-/// The loop; see the module's example.
+/// Claims jobs and runs a handler for each. The module documentation has an example.
 pub struct Worker<H> {
     settings: Settings,
     calls: Arc<dyn LeaseCalls>,
@@ -390,7 +393,7 @@ pub struct Worker<H> {
 }
 
 impl<H: Handler> Worker<H> {
-    /// A worker that has not begun.
+    /// Creates a worker. [`Worker::run`] starts it.
     pub fn new(settings: Settings, calls: impl LeaseCalls, handler: H) -> Self {
         Self {
             settings,
@@ -419,12 +422,12 @@ impl<H: Handler> Worker<H> {
         self
     }
 
-    /// Works until it is told to drain (by `shutdown`, or by an operator) and all that it holds is reported; then
-    /// signs off. Needs a tokio runtime. Dropping the future drops the handlers; their leases then expire.
+    /// Runs jobs until `shutdown` or an operator drains the worker. It then reports all outcomes, and deregisters.
+    /// Needs a tokio runtime. Dropping the future drops the handlers, and their leases then expire.
     ///
     /// # Errors
-    /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews leases
-    /// dies; [`Error::Problem`] when the server refuses the claims for good.
+    /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews
+    /// leases dies; [`Error::Problem`] when the server permanently rejects the claims.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         check(&self.settings)?;
         run::run(self, shutdown).await

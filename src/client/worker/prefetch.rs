@@ -1,8 +1,10 @@
-//! Jobs that are claimed before a slot is free, so that short jobs do not wait for the next claim.
+//! Claims jobs before a slot is free, so that short jobs do not wait for the next claim.
 //!
-//! Callers: `worker::run`. Invariants:
-//! 1. A worker prefetches only after [`STREAK`] short jobs in a row, and only as many as it runs during one claim.
-//! 2. No job waits here for longer than [`WAIT_MAX`]. After that it is released for other workers, and prefetching stops.
+//! Invariants:
+//! 1. A worker prefetches only after [`STREAK`] short jobs in a row, and only as many jobs as it can run during one
+//!    claim request.
+//! 2. No job waits here for longer than [`WAIT_MAX`]. After that, it is released for other workers, and prefetching
+//!    stops.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,12 +15,12 @@ use tokio::time::Instant;
 use super::held::Held;
 
 const STREAK: u32 = 16;
-/// A job that takes longer is not short.
+/// Maximum duration of a job that counts as short.
 const SHORT: Duration = Duration::from_millis(25);
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// Most prefetched jobs for each slot.
+/// Maximum number of prefetched jobs per slot.
 const PER_SLOT: u32 = 4;
-/// Waiting must not use up a noticeable part of an attempt's time limit.
+/// Minimum time limit that a job must have left to wait for a slot. Otherwise the wait would use too much of it.
 const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
 
 /// The claimed jobs that have not started, and the measurements that say how many there should be.
@@ -26,7 +28,7 @@ const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
 pub(super) struct Prefetch {
     waiting: VecDeque<(Arc<Held>, Instant)>,
     streak: u32,
-    /// Moving averages.
+    /// Moving average of job durations. `claim_time` is the moving average for claim requests.
     job_time: Duration,
     claim_time: Duration,
 }
@@ -53,7 +55,8 @@ impl Prefetch {
         }
     }
 
-    /// For a claim that returned as many jobs as it asked for. Any other may have waited for work.
+    /// Records the duration of a claim that returned all the jobs that it asked for. Other claims are not measured,
+    /// because they may include a long poll.
     pub(super) fn claim_filled(&mut self, took: Duration) {
         self.claim_time = (self.claim_time * 7 + took.min(SHORT)) / 8;
     }

@@ -1,7 +1,7 @@
-//! The renewal task.
+//! Renews the worker's leases in a background task, which runs until it is dropped.
 //!
-//! Callers: `worker::run` starts it; it ends when dropped. Invariant: a call takes at most a sixth of the shortest
-//! lease in it, so that there are several tries before a deadline.
+//! Invariant: a request times out after a sixth of its shortest lease, which leaves time for several retries before
+//! that lease ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::held::{DueRenewals, Phase, Stop, Table};
 use crate::{Backoff, Error};
 use punctual_wire::{RenewLeases, ReportStatus};
 
-/// Most renewals in one call: with 16 KiB of progress each, they fit into a request body.
+/// Maximum number of renewals in one request. Even with 16 KiB of progress each, they fit into a request body.
 const BATCH_MAX: usize = 400;
-/// Shortest time that a call gets.
+/// Minimum timeout of a renewal request.
 const CALL_MIN: Duration = Duration::from_millis(150);
 
-/// Renews for ever.
+/// Renews leases as they become due. Never returns.
 pub(super) async fn renew_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, worker_id: String) {
     let mut backoff = Backoff::default();
     loop {
@@ -93,7 +93,7 @@ fn may_be_about_progress(error: &Error, index: usize) -> bool {
     matches!(problem.status, 400 | 413 | 422) && (is_named || problem.errors.is_empty())
 }
 
-/// What the renewal task must not touch while a report is under way.
+/// Suspends (`on`) or resumes the renewal of the given leases. A lease is not renewed while its report is in flight.
 pub(super) fn reporting(
     table: &Table,
     references: impl Iterator<Item = punctual_wire::LeaseRef>,

@@ -1,7 +1,7 @@
-//! Reports that wait to be sent.
+//! Queues job outcome reports until they are sent to the server.
 //!
-//! Callers: `worker::run`. Invariant: an item leaves the queue only when the server has answered it, or when its
-//! lease has been over for [`KEPT_AFTER`].
+//! Invariant: a report leaves the queue only when the server has responded to it, or [`KEPT_AFTER`] after its lease has
+//! ended.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use super::{Outcome, RESULT_MAX, millis};
 use punctual_wire::limits::{self, Bound};
 use punctual_wire::{Json, LeaseRef, LogItem, ReportAction, ReportItem, WorkerError};
 
-/// Most reports in one call.
+/// Maximum number of reports in one request.
 const BATCH_MAX: usize = 500;
-/// Most bytes of them; far below the body's bound of 8 MiB.
+/// Maximum total size of the reports in one request. It is far below the body limit of 8 MiB.
 const BATCH_BYTES: usize = 2 << 20;
-/// How long after the end of its lease a report is still tried: a repeat of one that arrived is answered with `ok`.
+/// How long a report is still retried after its lease has ended. If an earlier attempt did arrive, the server responds
+/// with `ok`.
 const KEPT_AFTER: Duration = Duration::from_secs(60);
 
 struct Waiting {
     item: ReportItem,
-    /// The output that no append has delivered.
+    /// The job's log output that has not been sent yet.
     logs: Vec<LogItem>,
     bytes: usize,
     until: Instant,
@@ -31,7 +32,8 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Removes the JSON that the handler supplied, so that the outcome itself still arrives. `false`: there is none.
+    /// Removes the result or error details, so that the server can still accept the outcome. Returns `false` if there
+    /// is nothing to remove.
     fn strip(&mut self) -> bool {
         let item = &mut self.item;
         match &mut item.error {
@@ -45,15 +47,16 @@ impl Waiting {
     }
 }
 
-/// Reports in the order in which handlers ended.
+/// The unsent reports, in the order in which their jobs ended.
 #[derive(Default)]
 pub(super) struct Reports {
     waiting: VecDeque<Waiting>,
-    /// Send one at a time: a batch was refused, and the others must not suffer for one bad item.
+    /// Number of reports to send individually after a batch was rejected, so that one invalid report cannot block the
+    /// others.
     one_by_one: usize,
 }
 
-/// Reports on their way.
+/// The reports in one request that is in flight.
 #[derive(Default)]
 pub(super) struct Sent(Vec<Waiting>);
 
@@ -95,7 +98,7 @@ impl Reports {
         });
     }
 
-    /// What one call takes.
+    /// Removes and returns as many reports as fit into one request.
     pub(super) fn take(&mut self) -> Sent {
         let max = if self.one_by_one > 0 { 1 } else { BATCH_MAX };
         let mut sent = Vec::new();
@@ -115,7 +118,7 @@ impl Reports {
         Sent(sent)
     }
 
-    /// There was no answer: they wait again, except those whose time is over, which are given back.
+    /// Requeues reports after a failed request. Drops those that are too old to retry, and returns their leases.
     pub(super) fn put_back(&mut self, sent: Sent, now: Instant) -> Vec<LeaseRef> {
         let mut dropped = Vec::new();
         for waiting in sent.0.into_iter().rev() {
@@ -128,8 +131,8 @@ impl Reports {
         dropped
     }
 
-    /// The server refused the call as malformed. Several items are tried one by one. A single one is tried without its result
-    /// or error details, and then given back as hopeless.
+    /// Handles a request that the server rejected as invalid. Several reports are retried individually. A single report
+    /// is retried without its result or error details, and then dropped. Returns the leases of dropped reports.
     pub(super) fn refused(&mut self, mut sent: Sent, now: Instant) -> Vec<LeaseRef> {
         if let [only] = sent.0.as_mut_slice() {
             if !only.strip() {
@@ -143,7 +146,7 @@ impl Reports {
     }
 }
 
-/// Room that an error takes in a body; escapes may make its message up to six times longer.
+/// Estimates an error's maximum size in a request body. JSON escapes can make its message six times longer.
 fn error_bytes(error: &WorkerError) -> usize {
     6 * error.message.as_ref().map_or(0, String::len) + error.details.text().len()
 }
@@ -189,7 +192,7 @@ fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
     }
 }
 
-/// The work is done: a result that is too long must not turn it into a failure, so a note takes its place.
+/// Replaces an oversized result with a note, so that the finished job still counts as a success.
 fn bounded(result: Json) -> Json {
     let bytes = result.text().len();
     if bytes <= RESULT_MAX {
@@ -199,15 +202,15 @@ fn bounded(result: Json) -> Json {
     Json::from_value(&note).unwrap_or_default()
 }
 
-/// Takes the place of a result that cannot be stored.
+/// Builds the note that replaces a result that cannot be stored.
 pub(crate) fn left_out(reason: &str) -> Json {
     let reason = cut(reason.to_owned(), &limits::REASON_BYTES);
     let note = serde_json::json!({"result_left_out": true, "reason": reason});
     Json::from_value(&note).unwrap_or_default()
 }
 
-/// An error that the server takes. A report that is refused would leave the lease to expire, and the work would be done
-/// again although how it ended is known.
+/// Truncates an error to the server's limits. A rejected report would let the lease expire, and the job would run again
+/// although its outcome is known.
 fn bounded_error(error: WorkerError) -> WorkerError {
     let details = match fits(error.details.text(), &limits::ERROR_BYTES) {
         true => error.details,
@@ -229,7 +232,7 @@ fn fits(text: &str, bound: &Bound) -> bool {
     text.len() <= bound.longest()
 }
 
-/// The beginning of a text that is too long, with a mark at its end.
+/// Truncates `text` to the limit, and adds an ellipsis if anything was removed.
 fn cut(mut text: String, bound: &Bound) -> String {
     const MARK: &str = "…";
     if fits(&text, bound) {

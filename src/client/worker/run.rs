@@ -1,8 +1,10 @@
-//! The worker's loop: claims, reports, drain.
+//! Runs the worker's main loop, which claims jobs, reports outcomes and drains. One task owns the loop's state, while
+//! renewals and handlers run in separate tasks.
 //!
-//! Callers: [`super::Worker::run`]. One task owns all of it; renewals and handlers are tasks of their own.
-//! Invariants: at most one claim and one report call are under way; a claim carries the reports that wait when it is
-//! sent; while a claim waits for work, reports go by their own call at once.
+//! Invariants:
+//! 1. At most one claim and one report request are in flight.
+//! 2. A claim includes the reports that are pending when it is sent.
+//! 3. While a claim is waiting for jobs, new reports are sent at once in a separate request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +29,12 @@ use punctual_wire::{
     Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
 };
 
-/// How long a poll may still answer after a drain began.
+/// How long a draining worker still waits for the response to its last claim.
 const LAST_POLL: Duration = Duration::from_secs(2);
-/// Most leases in one claim.
+/// Maximum number of jobs in one claim.
 const CLAIM_MAX: u32 = 1_000;
 const STOPPING: &str = "the worker is stopping";
-/// How long a sign-off is tried.
+/// Timeout for deregistering the worker.
 const SIGN_OFF: Duration = Duration::from_secs(5);
 
 /// How long claims that get 401 are retried. Kubernetes can take over a minute to update a mounted secret.
@@ -59,7 +61,7 @@ struct Loop<H> {
     calls: Arc<dyn LeaseCalls>,
     handler: Arc<H>,
     table: Arc<Table>,
-    /// Handlers and the renewal task. In a set, so that they end with the loop however that ends.
+    /// The handler and background tasks. A `JoinSet` aborts them when the loop ends for any reason.
     tasks: JoinSet<()>,
     prefetches: bool,
     prefetch: Prefetch,
@@ -82,14 +84,14 @@ struct Loop<H> {
     claim_backoff: Backoff,
     report_backoff: Backoff,
     level: Level,
-    /// Set when a drain begins: a poll that is still out by then is given up.
+    /// When to abandon a claim that is still in flight. It is set when draining starts.
     last_poll_until: Option<Instant>,
     stop_at: Option<Instant>,
     refusal: Option<Error>,
     summary: Summary,
 }
 
-/// Works until drained.
+/// Runs the worker until it has drained.
 pub(super) async fn run<H: Handler>(
     worker: Worker<H>,
     mut shutdown: Drain,
@@ -166,7 +168,7 @@ impl<H: Handler> Loop<H> {
             && self.reports.is_empty()
     }
 
-    /// Waits for the next thing that happens and takes it in. An error ends the worker at once, and with it the handlers.
+    /// Waits for the next event and handles it. An error immediately stops the worker and its handlers.
     async fn step(
         &mut self,
         ended: &mut mpsc::UnboundedReceiver<Ended>,
@@ -178,7 +180,7 @@ impl<H: Handler> Loop<H> {
             level = next_level(shutdown, self.level) => self.on_shutdown(level),
             Some(one) = ended.recv() => {
                 self.on_ended(one);
-                // All that ended by now travel together.
+                // Collect all jobs that have ended by now, so that their reports share a request.
                 while let Ok(more) = ended.try_recv() {
                     self.on_ended(more);
                 }
@@ -247,7 +249,7 @@ impl<H: Handler> Loop<H> {
     }
 
     fn start_claim(&mut self, free: u32, now: Instant) {
-        // A server that wants to be asked later for reports gets none in a claim either.
+        // While reports are backing off, do not include them in claims either.
         let reports = match now >= self.report_at {
             true => self.reports.take(),
             false => Sent::default(),
@@ -255,11 +257,11 @@ impl<H: Handler> Loop<H> {
         reporting(&self.table, reports.references(), true);
         self.asked = free;
         let id = self.request_id.get_or_insert_with(random_id).clone();
-        // A lease counts from when its claim was sent: a poll as long as the lease would return leases that are over.
-        // The same holds for the leases whose reports it carries.
+        // Keep the long poll well below the lease length, because a lease counts from when its claim was sent. This
+        // also protects the leases whose reports the claim includes.
         let mut wait = self.settings.wait.min(self.settings.lease / 3);
         if self.has_health_check && !self.table.health.is_connected() {
-            // The worker is ready as soon as this claim returns.
+            // Skip the long poll, because the health check shows "ready" only after this claim returns.
             wait = Duration::ZERO;
         }
         self.confirms_starts |= free + self.running + self.prefetch.len() > self.settings.slots;
@@ -347,7 +349,7 @@ impl<H: Handler> Loop<H> {
         self.reports.push(held, outcome);
     }
 
-    /// Whether claiming again cannot help.
+    /// Whether a claim's error is permanent, so that retrying cannot help.
     fn is_final(&mut self, error: &Error, now: Instant) -> bool {
         if self.has_connected && error.is_foreign() {
             return false;
@@ -371,7 +373,7 @@ impl<H: Handler> Loop<H> {
             self.report_at = self.claim_at;
         }
         reporting(&self.table, reports.references(), false);
-        // The claim itself may be what was rejected. The reports go by their own request during its backoff.
+        // The claim itself may be at fault, so requeue its reports. They are sent separately while claims back off.
         let dropped = self.reports.put_back(reports, now);
         self.give_up(&dropped);
     }
@@ -400,11 +402,11 @@ impl<H: Handler> Loop<H> {
         }
     }
 
-    /// Whether a rejection says nothing about the reports themselves.
+    /// Whether the error is unrelated to the reports' content, so that they can be retried unchanged.
     fn may_accept_later(&self, error: &Error) -> bool {
         match error.status() {
             Some(401) if self.calls.rereads_token() => true,
-            // A proxy's body limit lets smaller requests pass.
+            // The request exceeded a proxy's body limit, so it must be split rather than repeated.
             Some(413) => false,
             Some(status) if !(400..500).contains(&status) => true,
             _ => error.is_transient() || error.is_foreign(),
@@ -468,7 +470,8 @@ impl<H: Handler> Loop<H> {
         }
     }
 
-    /// Claims no more. A poll that is out is ended through the server, so that no lease is granted into the void.
+    /// Stops claiming jobs. Asks the server to end a pending long poll, so that it grants no lease that nobody
+    /// receives.
     fn begin_drain(&mut self) {
         if self.draining() {
             return;
@@ -536,7 +539,7 @@ impl<H: Handler> Loop<H> {
     }
 }
 
-/// Without renewals the worker would lose every long job, so it must not go on.
+/// Builds the fatal error for a crashed internal task. Without renewals, the worker would lose every long job.
 fn died(error: &JoinError) -> Error {
     tracing::error!(%error, "an internal task of the worker crashed; the worker is stopping");
     Error::Settings(format!(

@@ -1,4 +1,4 @@
-//! The switch that ends a worker, and its connection to SIGTERM and SIGINT.
+//! Lets a program shut down a worker, either directly or on SIGTERM and SIGINT.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ pub(super) enum Level {
     Stop,
 }
 
-/// Ends a worker; clones end the same one.
+/// A handle for shutting down a worker. Clones control the same worker.
 #[derive(Clone, Debug)]
 pub struct Shutdown(Arc<watch::Sender<Level>>);
 
-/// The worker's end of a [`Shutdown`].
+/// The receiving side of a [`Shutdown`], to pass to the worker.
 #[derive(Clone, Debug)]
 pub struct Drain(watch::Receiver<Level>);
 
-/// A switch and the worker's end of it.
+/// Creates a shutdown handle, and the receiver to pass to the worker.
 #[must_use]
 pub fn shutdown() -> (Shutdown, Drain) {
     let (tx, rx) = watch::channel(Level::Work);
@@ -72,12 +72,12 @@ impl Drain {
 }
 
 impl Shutdown {
-    /// Claim no more, finish what is held, sign off.
+    /// Tells the worker to stop claiming jobs, finish the running ones, and deregister.
     pub fn drain(&self) {
         self.raise(Level::Drain);
     }
 
-    /// Stop the handlers too and give their leases back.
+    /// Like [`Shutdown::drain`], but also stops running handlers and releases their leases.
     pub fn stop(&self) {
         self.raise(Level::Stop);
     }
@@ -99,7 +99,7 @@ pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
         .map(|level| *level);
     match level {
         Ok(level) => level,
-        // Nobody is left who could shut this worker down.
+        // All `Shutdown` handles were dropped, so no shutdown can be requested any more.
         Err(_) => std::future::pending().await,
     }
 }

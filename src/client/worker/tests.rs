@@ -1,4 +1,4 @@
-//! The worker against a fake server on paused time: every instant below is exact.
+//! Tests the worker against a fake server. Tokio's clock is paused, so all times in these tests are exact.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests own their runtime and clock"
@@ -34,7 +34,7 @@ fn settings() -> Settings {
     Settings::for_queues(["q"])
 }
 
-/// Runs a worker until the fake has nothing left to do, then drains it.
+/// Runs a worker until the fake server has no jobs left, then drains the worker.
 async fn until_idle<H: Handler>(fake: &Fake, settings: Settings, handler: H) -> Summary {
     let (shutdown, drain) = shutdown();
     let worker = tokio::spawn(Worker::new(settings, fake.clone(), handler).run(drain));
@@ -145,7 +145,7 @@ async fn the_deadline_counts_from_when_the_claim_was_sent_not_answered() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_came_late_in_a_poll_is_renewed_before_its_handler_starts() {
-    // The lease is shorter than the poll: counted from when the claim was sent it would be over already.
+    // The lease is shorter than the long poll. Counted from when the claim was sent, it would already have expired.
     let fake = Fake::with_work(0);
     fake.set(|s| s.lease_ms = 6_000);
     let f = fake.clone();
@@ -214,7 +214,7 @@ async fn a_cancel_request_reaches_the_handler_with_the_next_renewal() {
         let began = Instant::now();
         assert_eq!(work.stopped().await, Stop::CancelRequested);
         assert_eq!(began.elapsed(), secs(10));
-        // It may go on, and is still renewed.
+        // The handler may continue after a cancellation request, and its lease is still renewed.
         sleep(secs(40)).await;
         Outcome::success()
     })
@@ -264,7 +264,7 @@ async fn a_failed_claim_is_repeated_with_the_same_id_and_its_reports_go_on_their
     // The report of the first execution did not wait for a claim to get through.
     assert_eq!(claims[1].reports.len(), 1);
     assert_eq!(fake.count(|s| matches!(s, Seen::Report(_))), 2);
-    // 100 ms, 200 ms, 400 ms, each less up to half of jitter.
+    // The delays are 100 ms, 200 ms and 400 ms. Jitter shortens each by up to half.
     let waits = fake.claim_gaps();
     for (wait, base) in waits[1..4].iter().zip([100u64, 200, 400]) {
         let ms = u64::try_from(wait.as_millis()).unwrap();
@@ -305,7 +305,7 @@ async fn reports_wait_too_when_the_server_asks_for_it() {
         async { Outcome::success() }
     };
     until_idle(&fake, settings(), handler).await;
-    // The claim that carried the report was refused at once, and nobody asked again before three seconds had passed.
+    // The claim with the report was rejected at once, and the report was not retried for three seconds.
     let reports = fake.times(|s| matches!(s, Seen::Report(_)));
     assert!(reports.iter().all(|at| *at >= 3), "{reports:?}");
 }

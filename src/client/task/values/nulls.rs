@@ -1,6 +1,5 @@
 //! Finds the values that `serde_json` writes as `null` although they are not `None`: NaN, infinities and `Some(None)`.
-//!
-//! Callers: `task::values`. It is a serializer that writes nothing.
+//! It uses a serializer that writes nothing.
 
 use std::fmt;
 
@@ -8,7 +7,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::place;
 
-/// Describes the first such value.
+/// Describes the first part of `value` that JSON would wrongly turn into `null`, if any.
 pub(super) fn find<T: Serialize>(value: &T) -> Option<String> {
     let Flaw { path, what } = value.serialize(Walk::default()).err()?;
     Some(format!("{} {}", place(path.trim_start_matches('.')), what?))
@@ -18,7 +17,8 @@ pub(super) fn find<T: Serialize>(value: &T) -> Option<String> {
 #[error("{path}")]
 struct Flaw {
     path: String,
-    /// `None`: an error of the value's own, which writing the JSON has not repeated.
+    /// Description of the problem. It is `None` if the value's own `Serialize` failed here, although writing the JSON
+    /// had succeeded.
     what: Option<&'static str>,
 }
 
@@ -68,7 +68,7 @@ fn field<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<(), Flaw> {
         .map_err(|flaw| flaw.inside(format_args!(".{name}")))
 }
 
-/// Methods that ignore their arguments.
+/// Defines serializer methods that ignore their arguments and return `$value`.
 macro_rules! always {
     ($value:expr => $($method:ident($($argument:ty),*)),* $(,)?) => {
         $(fn $method(self $(, _: $argument)*) -> Found {

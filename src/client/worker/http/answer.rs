@@ -1,6 +1,7 @@
-//! What an answer says about the call.
+//! Reads the response to an HTTP job, and turns it into the job's outcome.
 //!
-//! Callers: `worker::http`. Invariant: no more than [`KEPT`] bytes of an answer are kept, and no more than [`READ`] read.
+//! Invariant: at most [`STORED_BYTES_MAX`] bytes of the body are stored, and reading stops after [`READ_BYTES_MAX`]
+//! bytes.
 
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use crate::transport::{Response, begun};
 use crate::worker::{Outcome, millis};
 use punctual_wire::{HttpCall, Json, WorkerError};
 
-/// Bytes of an answer that are kept.
+/// Maximum number of body bytes stored with the attempt.
 const KEPT: usize = 1024;
-/// Bytes that are read, so that the connection can be used again.
+/// Maximum number of body bytes to read. Reading a body to its end lets the connection be reused.
 const READ: usize = 64 << 10;
 
-/// Status, headers, and the beginning of the body.
+/// The response to an HTTP job: its status, its headers and the start of its body.
 #[derive(Debug)]
 pub(super) struct Answer {
     status: StatusCode,
@@ -28,8 +29,8 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// Reads the body until it ends, breaks off or `give_up` resolves. The status counts in any case: the target has acted on
-    /// the request.
+    /// Reads the body until it ends or fails, or until `give_up` resolves. The status decides the outcome in every
+    /// case, because the target has already acted on the request.
     pub(super) async fn read(
         mut answer: reqwest::Response,
         give_up: impl Future<Output = ()>,

@@ -1,14 +1,15 @@
-//! Finds out in advance why a worker could not send a request as written.
+//! Checks an HTTP job or notification when it is saved, and warns if a worker could not send it.
 //!
-//! Callers: the node, when an HTTP job or notification is saved. Invariants: nothing is sent and no name is resolved; a
-//! warning names a field and a missing secret, and quotes nothing else of the request.
+//! Invariants:
+//! 1. Nothing is sent, and no host name is resolved.
+//! 2. A warning names a field and a missing secret, but quotes nothing else from the request.
 
 use super::HttpHandler;
 use super::fill::Filler;
 use super::request::url_of;
 use punctual_wire::{HttpCall, Warning};
 
-/// Ends up in the attempt's record too.
+/// The warning about a placeholder without a secret. It is also stored with the attempt.
 pub(super) const UNFILLED: &str = "body: contains a ${NAME} placeholder for which no secret exists; the placeholder is sent unchanged";
 
 impl HttpHandler {

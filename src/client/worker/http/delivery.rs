@@ -1,7 +1,6 @@
-//! The address guard and the secrets of HTTP jobs, for messages that the caller composes itself.
+//! Lets a node deliver notifications to channels with the same address checks and secrets as HTTP jobs.
 //!
-//! Callers: a node, when it delivers to a channel. Invariant: the body of a request is sent as it is, so text that a job wrote
-//! cannot read a secret.
+//! Invariant: secrets are never substituted into the request body, so text that a job wrote cannot reveal a secret.
 
 use std::net::SocketAddr;
 
@@ -14,7 +13,7 @@ use super::{HttpHandler, REST};
 use crate::worker::{Outcome, Work};
 use punctual_wire::{Cause, HttpCall};
 
-/// One message of a tenant, with the secrets that it has used.
+/// The delivery of one message for a tenant. It remembers the secrets that it uses, so that they can be redacted.
 #[doc(hidden)]
 pub struct Delivery<'a> {
     handler: &'a HttpHandler,
@@ -23,7 +22,7 @@ pub struct Delivery<'a> {
 }
 
 impl HttpHandler {
-    /// Begins a message of `tenant`.
+    /// Starts the delivery of a message for `tenant`.
     #[doc(hidden)]
     #[must_use]
     pub fn delivery<'a>(&'a self, tenant: &'a str) -> Delivery<'a> {
@@ -49,7 +48,7 @@ impl Delivery<'_> {
         self.filler.redactor.add(text);
     }
 
-    /// `text` without the secrets.
+    /// Returns `text` with the secrets redacted.
     #[must_use]
     pub fn hide(&self, text: &str) -> String {
         self.filler.redactor.hide(text)
@@ -57,7 +56,7 @@ impl Delivery<'_> {
 
     /// Sends a request. Secrets are filled into its URL and headers.
     pub async fn send(&mut self, work: &Work, call: &HttpCall) -> Outcome {
-        // The bodies of notifications are never filled.
+        // Mark the request as a notification, so that no secrets are substituted into its body.
         let mut lease = work.lease().clone();
         lease.cause = Cause::Notification;
         let sent = self.handler.call_as(work, &lease, call, &mut self.filler);
@@ -74,11 +73,11 @@ impl Delivery<'_> {
         self.handler.places.check_in_advance(self.tenant, &url)
     }
 
-    /// The addresses of a host that may be connected to, and a slot of that host's share. Connecting to exactly these addresses
-    /// keeps a name from changing its address after the check.
+    /// Resolves a host to its allowed addresses, and takes one of the host's connection permits. Connect to exactly
+    /// these addresses, so that DNS rebinding cannot bypass the check.
     ///
     /// # Errors
-    /// The outcome of the attempt, if there are none.
+    /// The attempt's outcome, if no address is allowed or the host has too many open connections.
     pub async fn resolve(
         &self,
         host: &str,

@@ -1,6 +1,6 @@
-//! Replaces `${NAME}` with secrets, encoded for the place where they stand.
+//! Replaces `${NAME}` placeholders with secrets, escaped for the URL, header or body that contains them.
 //!
-//! Callers: `worker::http::request`. Invariant: every value that is filled in is known to the [`Redactor`].
+//! Invariant: every substituted value is registered with the [`Redactor`].
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use super::secrets::{Secrets, is_name};
 use crate::segment;
 use punctual_wire::Json;
 
-/// Most different names that one request looks up.
+/// Maximum number of different secrets that one request may look up.
 const NAMES_MAX: usize = 32;
-/// Longest URL, header or body after filling, in bytes.
+/// Maximum size in bytes of a URL, header or body after secrets are substituted.
 const FILLED_MAX: usize = 1 << 20;
 
-/// What happens to a `${…}` that has no value.
+/// How to treat a `${…}` placeholder that matches no secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Missing {
-    /// It is an error.
+    /// The placeholder is an error.
     Fails,
-    /// It is an error if it is a valid name, and text otherwise.
+    /// The placeholder is an error if it contains a valid secret name. Otherwise it stays as text.
     FailsIfName,
-    /// It is text: bodies often hold scripts and templates.
+    /// The placeholder stays as text, because bodies often contain scripts and templates.
     Stays,
 }
 
-/// Fills in the secrets of one request.
+/// Substitutes secrets into one request.
 pub(super) struct Filler<'a> {
     secrets: &'a Secrets,
     tenant: &'a str,
@@ -74,7 +74,7 @@ impl<'a> Filler<'a> {
         self.fill(text, Missing::FailsIfName, encode)
     }
 
-    /// In the path a secret may span several segments, as those of Slack do.
+    /// Substitutes secrets into a URL. A secret in the path may span several segments, as in Slack's webhook URLs.
     pub(super) fn url(&mut self, url: &str) -> Result<String, String> {
         let in_path = |value: &str| segment(value).replace("%2F", "/").replace("%3A", ":");
         let url = url.split('#').next().unwrap_or(url);
@@ -83,8 +83,8 @@ impl<'a> Filler<'a> {
         Ok(path + &self.fill(query, Missing::FailsIfName, segment)?)
     }
 
-    /// Works on the JSON source, so a dollar sign that is escaped there stays text. `media_type` is that of a body that is a
-    /// string, in lower case.
+    /// Substitutes secrets into the body's JSON source, so an escaped dollar sign stays as text. If the body is a
+    /// string, `media_type` (in lower case) decides how secrets are escaped.
     pub(super) fn body(&mut self, body: &Json, media_type: &str) -> Result<Json, String> {
         let is_string = body.text().starts_with('"');
         let encode = |value: &str| match media_type {
@@ -125,7 +125,7 @@ impl<'a> Filler<'a> {
     }
 }
 
-/// As the contents of a JSON string.
+/// Escapes `value` for use inside a JSON string.
 fn in_json(value: &str) -> String {
     let quoted = serde_json::Value::from(value).to_string();
     quoted

@@ -1,6 +1,6 @@
-//! The share of a worker that one host may take.
+//! Limits the number of concurrent HTTP jobs for each target host.
 //!
-//! Callers: `worker::http`. Invariant: a host that hangs leaves the slots beyond its share to the others.
+//! Invariant: a host that hangs uses no more worker slots than its limit, so other hosts are still served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Calls wait for a host that has taken one within this time. If each waited as long by itself, a thousand calls of a host that
-/// hangs would keep all other slots for as many seconds.
+/// How long requests wait for a permit, counted from when the host's last permit was granted. With a separate timeout
+/// for each request, a thousand requests to a hanging host would block the other slots for a thousand seconds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Hosts without a call under way that are remembered.
+/// Number of tracked hosts above which idle ones are forgotten.
 const IDLE_MAX: usize = 256;
 
-/// Calls under way, by host.
+/// Limits concurrent requests with one semaphore for each host.
 #[derive(Debug)]
 pub(super) struct Hosts {
-    /// Calls that one host may have at a time.
+    /// Maximum number of concurrent requests to one host.
     share: usize,
     free: Mutex<BTreeMap<String, Host>>,
 }
@@ -27,12 +27,12 @@ pub(super) struct Hosts {
 #[derive(Clone, Debug)]
 struct Host {
     places: Arc<Semaphore>,
-    /// When a call got a place last.
+    /// When a request to this host last got a permit.
     entered: Instant,
 }
 
 impl Hosts {
-    /// `share`: calls that one host may have at a time.
+    /// Creates a limiter that allows `share` concurrent requests to each host.
     pub(super) fn new(share: u32) -> Self {
         Self {
             share: usize::try_from(share).unwrap_or(usize::MAX).max(1),
@@ -40,7 +40,7 @@ impl Hosts {
         }
     }
 
-    /// Waits for a place; `None`: the host has its share, and none ended in time.
+    /// Waits for a permit. Returns `None` if the host is at its limit, and no request finished in time.
     pub(super) async fn enter(&self, host: &str) -> Option<OwnedSemaphorePermit> {
         let Host { places, entered } = {
             let mut free = self.free.lock();

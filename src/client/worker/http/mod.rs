@@ -1,21 +1,22 @@
-//! A handler that calls a URL for each lease: what every node and `punctual worker --http` run.
+//! Runs HTTP jobs: the handler sends one HTTP request for each lease, so this most common kind of job needs no custom
+//! worker. Every node runs it, and so does `punctual worker --http`.
 //!
-//! Purpose: the commonest job of all needs no program of its own. Callers: `cli`, `node`.
 //! Invariants:
-//! 1. Only [`places`](Places) are called that may be, judged by the address that a name leads to, at each connection.
-//! 2. No redirect is followed: it would carry secrets to where nobody sent them.
-//! 3. A secret's value is read for each call, and is in no error, result or log line.
-//! 4. One host that does not answer takes no more than its share of the worker ([`Hosts`]).
+//! 1. Only targets that the [`AddressPolicy`] allows are contacted. The resolved address is checked for each
+//!    connection.
+//! 2. Redirects are not followed, because they could send secrets to an unintended host.
+//! 3. Secrets are read for each request, and never appear in errors, results or logs.
+//! 4. An unresponsive host can occupy only a limited number of the worker's slots ([`HostLimiter`]).
 //!
-//! Delivery is at least once, as with all work. Every attempt of an execution has the same `Idempotency-Key`.
+//! Delivery is at least once, as for all jobs. Every attempt of an execution has the same `Idempotency-Key`.
 //!
-//! | answer | outcome |
+//! | response | outcome |
 //! | --- | --- |
 //! | 2xx, or one of `expect` | success; status, time and the first KiB are kept |
-//! | 408, 425, 429, 5xx, one of `retry_on`, none | failure, retried; never sooner than `Retry-After` |
-//! | any other | failure for good |
+//! | 408, 425, 429, 5xx, one of `retry_on`, no response | failure, retried; never sooner than `Retry-After` |
+//! | any other | permanent failure |
 //!
-//! The status decides, even if the body breaks off or is late.
+//! The status decides the outcome, even if the body is incomplete or late.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -48,37 +49,37 @@ use places::{Places, Resolver, bare, covers};
 pub use proxy::Proxy;
 use secrets::Secrets;
 
-/// Time for the whole answer, unless the call says another.
+/// Timeout for the whole response, unless the job sets its own.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a call rests whose host has its share of the worker already.
+/// How long a job is postponed when its host already has the maximum number of concurrent requests.
 const REST: Duration = Duration::from_secs(5);
 
-/// What a worker that calls is told.
+/// Configuration of a worker that runs HTTP jobs.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Calls that one host may have at a time; at least one.
+    /// Maximum number of concurrent requests to one host; at least one.
     pub per_host: u32,
-    /// Hosts that may be called, such as `example.com` or `*.example.com`; empty: any, for the tenant `default` alone.
+    /// Allowed hosts, such as `example.com` or `*.example.com`. If the list is empty, the tenant `default` may contact
+    /// any host, and other tenants none.
     pub allowed: Vec<String>,
-    /// Call addresses on the internet only, whatever name leads to others.
+    /// Whether to allow only public IP addresses, whatever the host name.
     pub public_only: bool,
-    /// Directory of files named as secrets, each with a value; those of other tenants than `default` are in directories of
-    /// their names. The environment may hold `PUNCTUAL_SECRET_NAME` instead, for `default` alone.
+    /// Directory with one file per secret, named after the secret. Tenants other than `default` use a subdirectory with
+    /// the tenant's name. The tenant `default` can also use environment variables, as in `PUNCTUAL_SECRET_NAME`.
     pub secrets: Option<PathBuf>,
-    /// Authorities that are trusted instead of the system's.
+    /// Certificate authorities to trust instead of the system's trust store.
     pub authorities: Option<Authorities>,
 }
 
-/// Lets a worker claim HTTP calls and nothing else.
+/// Configures a worker to claim only HTTP jobs.
 pub fn claim_calls(settings: &mut super::Settings) {
     settings.kinds = Some(vec![KIND.to_owned()]);
     let (name, value) = LABEL;
     settings.labels.insert(name.to_owned(), value.to_owned());
 }
 
-/// Calls a URL for each lease.
+/// The handler for HTTP jobs. It sends one request for each lease.
 pub struct HttpHandler {
     http: reqwest::Client,
     /// The client that goes through a proxy, and the hosts that bypass it.
@@ -90,13 +91,13 @@ pub struct HttpHandler {
 }
 
 impl HttpHandler {
-    /// It takes no proxy from the environment; see [`HttpHandler::with_proxy`].
+    /// Creates the handler. It ignores proxy environment variables; see [`HttpHandler::with_proxy`].
     ///
     /// # Errors
     /// [`Error::Settings`] when the HTTP library cannot start.
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let authorities = settings.authorities.as_ref();
-        // A machine that trusts nobody can still call http.
+        // A machine without CA certificates can still send plain HTTP requests.
         let tls = tls::config(authorities, true).or_else(|_| tls::config(authorities, false))?;
         let places = Places {
             allowed: settings.allowed,
@@ -193,7 +194,7 @@ impl Handler for HttpHandler {
     }
 }
 
-/// `places` limits the addresses that the client connects to.
+/// Builds an HTTP client that connects only to the addresses that the policy `places` allows.
 fn client(
     tls: rustls::ClientConfig,
     places: Places,
@@ -218,14 +219,14 @@ async fn unless_stopped<T>(work: &Work, step: impl Future<Output = T>) -> Result
         biased;
         done = step => Ok(done),
         stop = work.stopped() => Err(match stop {
-            // Nobody asked for this end but the worker: no attempt is spent.
+            // The worker's shutdown is not the job's fault, so it does not use up an attempt.
             Stop::Shutdown => Outcome::Release { delay: Duration::ZERO, reason: stop.to_string() },
             _ => Outcome::fail("Stopped", stop.to_string()),
         }),
     }
 }
 
-/// A payload that no attempt makes right.
+/// Builds the outcome for an invalid payload. The failure is permanent, because retrying cannot help.
 fn wrong(why: String) -> Outcome {
     Outcome::fail_for_good("Payload", why)
 }

@@ -1,7 +1,7 @@
-//! Where calls may go.
+//! Decides which hosts and IP addresses HTTP jobs may contact.
 //!
-//! Callers: `worker::http`. Invariant: an address that is never called is not called under any name: it is judged after a name
-//! was resolved, at each connection, so that a name that changes its address gains nothing.
+//! Invariant: a blocked address cannot be reached under any host name. Addresses are checked after name resolution, for
+//! each connection, which defeats DNS rebinding.
 
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,7 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use reqwest::Url;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-/// Services of clouds that tell the machine's own secrets to whoever asks from it. Most have a link-local address.
+/// Addresses of cloud metadata services, which hand out the machine's credentials. Most others are link-local, and are
+/// blocked for that reason.
 const METADATA: [IpAddr; 4] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -17,23 +18,26 @@ const METADATA: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// Where calls may go.
+/// The rules for which hosts and addresses HTTP jobs may contact.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
-    /// Hosts, such as `example.com` and `*.example.com`; none: any, but for the tenant `default` alone.
+    /// Allowed hosts, such as `example.com` and `*.example.com`. If the list is empty, the tenant `default` may contact
+    /// any host, and other tenants none.
     pub(super) allowed: Vec<String>,
-    /// Addresses on the internet only.
+    /// Whether to allow only public IP addresses.
     pub(super) is_public_only: bool,
 }
 
 impl Places {
-    /// Says why a tenant's call may not go there. Addresses behind names are judged by [`Resolver`].
+    /// Checks that the tenant may contact the URL's host. [`FilteringResolver`] later checks the addresses that a host
+    /// name resolves to.
     pub(super) fn check(&self, tenant: &str, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default();
         self.check_host(tenant, host, host)
     }
 
-    /// The same without naming the host, and for `localhost` too, which needs no lookup.
+    /// Like `check`, but the error does not name the host. It also checks the address of `localhost`, which needs no
+    /// lookup.
     pub(super) fn check_in_advance(&self, tenant: &str, url: &Url) -> Result<(), String> {
         const SHOWN: &str = "the host";
         let host = url.host_str().unwrap_or_default();
@@ -70,12 +74,13 @@ impl Places {
         found: std::io::Result<Vec<IpAddr>>,
     ) -> Result<(), String> {
         match found {
-            // The proxy may pick any of them.
+            // Every address must be allowed, because the proxy may pick any of them.
             Ok(found) => found
                 .into_iter()
                 .try_for_each(|ip| self.judge(ip))
                 .map_err(|closed| closed.tell(host)),
-            // Behind a proxy, outside names often do not resolve. Then an operator must have vouched for the host.
+            // Behind a proxy, external names often do not resolve. Accept that if the host is on the allow list, or
+            // private addresses are allowed anyway.
             Err(_) if !self.is_public_only || !self.allowed.is_empty() => Ok(()),
             Err(why) => Err(format!(
                 "{host} cannot be resolved here, so its address cannot be checked before the proxy connects to it \
@@ -84,7 +89,7 @@ impl Places {
         }
     }
 
-    /// Says why an address is not called.
+    /// Checks that HTTP jobs may contact `address`.
     fn judge(&self, address: IpAddr) -> Result<(), Closed> {
         match address {
             _ if is_closed(address) => Err(Closed::ToAll),
@@ -94,7 +99,7 @@ impl Places {
     }
 }
 
-/// Why an address is not called.
+/// The reason why an address is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Closed {
     ToAll,
@@ -127,7 +132,7 @@ pub(super) fn covers(wanted: &str, host: &str) -> bool {
     }
 }
 
-/// Finds the addresses of names, without those that are not called.
+/// A DNS resolver that omits blocked addresses.
 pub(super) struct Resolver(pub(super) Places);
 
 impl Resolve for Resolver {
@@ -152,7 +157,7 @@ impl Resolve for Resolver {
     }
 }
 
-/// Whether an address is never called.
+/// Whether an address is blocked regardless of the configuration.
 fn is_closed(address: IpAddr) -> bool {
     METADATA.contains(&address)
         || match address {
@@ -169,7 +174,7 @@ fn is_closed(address: IpAddr) -> bool {
         }
 }
 
-/// Whether an address is not on the internet: this machine, or the network that it is in.
+/// Whether an address is loopback, private or reserved, rather than on the public internet.
 fn is_private(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
@@ -193,13 +198,13 @@ fn is_private(address: IpAddr) -> bool {
     }
 }
 
-/// The IPv4 address that an IPv6 address leads to: mapped, compatible, by NAT64 or 6to4.
+/// Extracts the IPv4 address from an IPv4-mapped, IPv4-compatible, NAT64 or 6to4 address.
 fn inner(v6: Ipv6Addr) -> Option<Ipv4Addr> {
     let [a, b, c, d, e, f, g, h] = v6.segments();
     let two = |high: u16, low: u16| Ipv4Addr::from((u32::from(high) << 16) | u32::from(low));
     match (a, b, c, d, e, f) {
         (0, 0, 0, 0, 0, 0xffff) | (0x64, 0xff9b, 0, 0, 0, 0) => Some(two(g, h)),
-        // The loopback address looks like a compatible one.
+        // `g != 0` excludes the loopback address `::1`, which looks like an IPv4-compatible address.
         (0, 0, 0, 0, 0, 0) if g != 0 => Some(two(g, h)),
         (0x2002, ..) => Some(two(b, c)),
         _ => None,
@@ -340,7 +345,7 @@ mod tests {
             |places: &Places, name: &str| Resolver(places.clone()).resolve(name.parse().unwrap());
         let found = resolve(&Places::default(), "localhost").await;
         assert!(found.is_ok_and(|mut addresses| addresses.next().is_some()));
-        // A resolver takes numbers for names too.
+        // A resolver also accepts an IP address as a host name.
         let refused = resolve(&Places::default(), "169.254.169.254").await;
         assert!(refused.is_err_and(|why| why.to_string().contains("never")));
         let public = Places {

@@ -1,6 +1,6 @@
-//! The forward proxy for HTTP jobs.
+//! Parses the URL of the forward proxy for HTTP jobs.
 //!
-//! Callers: `worker::http`, the CLI and the node's configuration. Invariant: its password is in no error or debug output.
+//! Invariant: the proxy's password never appears in errors or debug output.
 
 use std::fmt;
 use std::str::FromStr;

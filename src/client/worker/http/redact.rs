@@ -1,8 +1,8 @@
-//! Removes secrets from text that a target sends back.
+//! Removes secrets from the responses to HTTP jobs. Targets often echo what they were sent ("no such key: …"), and
+//! responses are kept in the history.
 //!
-//! Callers: `worker::http`. Targets repeat what they were sent ("no such key: …"), and responses are kept in the history.
-//! Invariant: a secret is found behind up to [`LAYERS_MAX`] layers of JSON, URL and HTML escaping, in any mixture of escaped
-//! and plain characters, and in Base64 or hexadecimal.
+//! Invariant: a secret is found behind up to [`LAYERS_MAX`] layers of JSON, URL and HTML escaping, in any mixture of
+//! escaped and plain characters, and in Base64 or hexadecimal.
 
 use std::ops::Range;
 
@@ -10,11 +10,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
 const MASK: &str = "[secret]";
-/// For example, a URL inside HTML inside JSON.
+/// Maximum number of nested escaping layers to undo, such as a URL inside HTML inside JSON.
 const LAYERS_MAX: usize = 3;
-/// Bytes that one escaped byte takes at most, in practice.
+/// Practical maximum for the length of one byte after escaping.
 const GROWTH: usize = 12;
-/// Encodings of shorter secrets would match ordinary text.
+/// Minimum length for searching a secret's Base64 and hexadecimal forms. Shorter ones would match ordinary text.
 const ENCODED_MIN: usize = 6;
 /// Named character references for ASCII punctuation.
 const ENTITIES: [(&str, char); 33] = [
@@ -53,10 +53,10 @@ const ENTITIES: [(&str, char); 33] = [
     ("vert", '|'),
 ];
 
-/// The secrets that one request carries.
+/// Removes the secrets of one request from text.
 #[derive(Default)]
 pub(super) struct Redactor {
-    /// Every form in which one of them may appear after unescaping.
+    /// Every form in which a secret may appear in unescaped text.
     needles: Vec<Vec<u8>>,
     longest: usize,
 }
@@ -70,13 +70,13 @@ impl Redactor {
         self.needles.extend(forms.map(|form| folded(&form)));
     }
 
-    /// `text` without the secrets.
+    /// Returns `text` with the secrets redacted.
     pub(super) fn hide(&self, text: &str) -> String {
         self.hide_start(text.as_bytes(), usize::MAX, false)
     }
 
-    /// The first `wanted` bytes of `text` without the secrets. `is_cut`: the text broke off, perhaps inside a secret, so its
-    /// end is left out.
+    /// Returns the first `wanted` bytes of `text` with the secrets redacted. If `is_cut`, the text may have been
+    /// truncated inside a secret, so its end is dropped.
     pub(super) fn hide_start(&self, text: &[u8], wanted: usize, is_cut: bool) -> String {
         let margin = self.longest * GROWTH;
         let end = match is_cut {
@@ -96,7 +96,7 @@ impl Redactor {
         String::from_utf8_lossy(&clean).into_owned()
     }
 
-    /// Where the secrets are, in order. The ranges may overlap.
+    /// Finds the byte ranges of secrets in `text`, in order. The ranges may overlap.
     fn find(&self, text: &[u8]) -> Vec<Range<usize>> {
         if self.needles.is_empty() {
             return Vec::new();
@@ -116,7 +116,7 @@ impl Redactor {
     }
 }
 
-/// Forms write a space as `+`, and some targets change the case.
+/// Normalises text for matching, because form encoding writes a space as `+`, and some targets change the case.
 fn folded(bytes: &[u8]) -> Vec<u8> {
     let fold = |byte: &u8| match byte {
         b'+' => b' ',
@@ -125,7 +125,7 @@ fn folded(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().map(fold).collect()
 }
 
-/// Hexadecimal, and Base64 at each of the three offsets that a secret can have in a longer text.
+/// Encodes a secret in hexadecimal, and in Base64 at each of the three alignments that it can have in a longer text.
 fn encodings(secret: &[u8]) -> Vec<Vec<u8>> {
     if secret.len() < ENCODED_MIN {
         return Vec::new();
@@ -152,7 +152,7 @@ struct View {
     origins: Vec<usize>,
 }
 
-/// What an escape sequence stands for.
+/// The byte or character that an escape sequence stands for.
 enum Plain {
     Byte(u8),
     Char(char),

@@ -1,6 +1,6 @@
 //! Turns the description of an HTTP job into a request.
 //!
-//! Callers: `worker::http`. Invariant: a secret never decides which host is contacted.
+//! Invariant: a secret never decides which host is contacted.
 
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Request, Url};
@@ -12,7 +12,7 @@ use crate::worker::Outcome;
 use punctual_wire::http_call::{DELIVERY_ID_LABEL, is_own_header};
 use punctual_wire::{Cause, HttpCall, Lease};
 
-/// The URL as it was written, with its secrets still to be filled in.
+/// Parses and checks the job's URL, before secrets are substituted.
 pub(super) fn url_of(call: &HttpCall) -> Result<Url, Outcome> {
     let Some(text) = &call.url else {
         return Err(wrong("http.url is missing".into()));
@@ -47,7 +47,7 @@ pub(super) fn build(
     let mut request = Request::new(method_of(call)?, url);
     let given = given_headers(call, filler)?;
     if let Some(name) = &call.sign {
-        // Before the body, whose names could use up the limit of lookups.
+        // Look up the signing secret first, because the body's placeholders could use up the limit of lookups.
         filler.value(name).map_err(no_secret)?;
     }
     let (body, media_type) = body_of(lease, call, &given, filler)?;
@@ -79,7 +79,8 @@ pub(super) fn build(
     Ok(request)
 }
 
-/// An operator can add the secret before the next attempt.
+/// Builds the outcome for a missing secret. It is retryable, because an operator can add the secret before the next
+/// attempt.
 fn no_secret(why: String) -> Outcome {
     Outcome::fail("Secret", why)
 }
@@ -93,7 +94,7 @@ fn method_of(call: &HttpCall) -> Result<Method, Outcome> {
     }
 }
 
-/// The headers of the payload.
+/// Builds the headers that the job's payload specifies, with secrets substituted.
 fn given_headers(call: &HttpCall, filler: &mut Filler<'_>) -> Result<HeaderMap, Outcome> {
     let mut headers = HeaderMap::new();
     for (name, text) in call.headers.iter().flatten() {
@@ -140,7 +141,8 @@ fn body_of(
     })
 }
 
-/// Whether a body is that of a notification. A replayed notification has the cause `replay`, so only its body shows that.
+/// Whether `body` is a notification's body. A replayed notification has the cause `replay`, so only its body identifies
+/// it.
 fn is_event(body: &punctual_wire::Json) -> bool {
     #[derive(serde::Deserialize)]
     struct Event {
@@ -152,7 +154,8 @@ fn is_event(body: &punctual_wire::Json) -> bool {
     body.parse::<Event>().is_ok()
 }
 
-/// The same in every attempt. Executions from before feature level 3 use their id.
+/// Returns the idempotency key, which is the same for every attempt. Executions created before feature level 3 use
+/// their execution id.
 fn delivery_id(lease: &Lease) -> &str {
     let unique = lease.labels.get(DELIVERY_ID_LABEL);
     unique.unwrap_or(&lease.execution_id)
@@ -179,7 +182,7 @@ fn context(lease: &Lease) -> HeaderMap {
 }
 
 fn add(headers: &mut HeaderMap, name: &'static str, value: &str) {
-    // Ids, numbers and instants are always fit for a header.
+    // Ids, numbers and timestamps are always valid header values.
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }

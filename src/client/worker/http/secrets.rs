@@ -1,6 +1,6 @@
-//! Secrets by name, and signatures.
+//! Looks up secrets by name, and signs webhook requests.
 //!
-//! Callers: `worker::http`. Invariant: errors name a secret and never hold its value.
+//! Invariant: errors may name a secret, but never contain its value.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,11 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
-/// Begins the names of environment variables that hold secrets.
+/// Prefix of the environment variables that hold secrets.
 const VARIABLE: &str = "PUNCTUAL_SECRET_";
 
-/// The directory whose files hold them: the file's name is the secret's. Those of a tenant other than `default` are in a
-/// directory of its name there.
+/// The secrets directory, with one file per secret, named after the secret. Tenants other than `default` use a
+/// subdirectory with the tenant's name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets(pub(super) Option<PathBuf>);
 
@@ -24,7 +24,7 @@ pub(super) fn is_name(text: &str) -> bool {
 }
 
 impl Secrets {
-    /// What a secret of a tenant holds now, without the white space around it.
+    /// Reads the current value of a tenant's secret, without surrounding whitespace.
     pub(super) fn value(&self, tenant: &str, name: &str) -> Result<String, String> {
         if !is_name(name) {
             return Err(
@@ -57,8 +57,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(format!("{VARIABLE}{name}")).ok()
 }
 
-/// The headers of Standard Webhooks for a body. `at`: Unix time in seconds. A secret that begins with `whsec_` is Base64, as that
-/// specification writes them; any other is taken as it is.
+/// Builds the Standard Webhooks signature headers for a body. `at` is Unix time in seconds. A secret that starts with
+/// `whsec_` is Base64, as in that specification. Any other secret is used as it is.
 pub(super) fn sign(
     secret: &str,
     id: &str,

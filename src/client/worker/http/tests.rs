@@ -1,4 +1,4 @@
-//! Real calls of a real server on loopback.
+//! Tests HTTP jobs against a real server on the loopback interface.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests own their runtime and clock"
@@ -50,7 +50,7 @@ fn leased(lease: Lease) -> Work {
     }
 }
 
-/// Answers one request with `answer`, and gives back what was sent.
+/// Starts a server that responds to one request with `answer`. Returns its URL, and a task that yields the request.
 async fn served(answer: String) -> (String, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook?a=1", listener.local_addr().unwrap());
@@ -60,7 +60,7 @@ async fn served(answer: String) -> (String, JoinHandle<String>) {
         while !is_whole(&sent) {
             stream.read_buf(&mut sent).await.unwrap();
         }
-        // Whoever has read enough hangs up.
+        // Ignore write errors, because the client disconnects once it has read enough.
         let _ = stream.write_all(answer.as_bytes()).await;
         String::from_utf8(sent).unwrap()
     });
@@ -226,7 +226,7 @@ async fn who_does_not_answer_is_tried_again() {
     );
 }
 
-/// Tenant, payload, type of the error, whether another attempt may help, and a word of the message.
+/// Jobs that must be rejected, as (tenant, payload, error type, whether it is retryable, part of the error message).
 const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
     (
         "default",

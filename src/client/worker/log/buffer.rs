@@ -1,4 +1,5 @@
-//! The output of one job that the server has not acknowledged. When it is full, it keeps the log's start and its end.
+//! Buffers a job's log output until the server acknowledges it. A full buffer keeps the start and the end of the log,
+//! and drops the middle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use punctual_wire::{LeaseRef, LogItem};
 const BUFFER_BYTES: usize = 1 << 20;
 /// Bytes at the start of a log that are never dropped here.
 const HEAD_BYTES: u64 = 1 << 19;
-/// Output in one item, so that a long log can be spread over several requests.
+/// Maximum bytes of output in one `LogItem`, so that a long log can be spread over several requests.
 const ITEM_BYTES: usize = 64 * 1024;
 
-/// Consecutive bytes.
+/// A contiguous part of the log, with its offset.
 #[derive(Debug, Default)]
 struct Run {
     offset: u64,
@@ -34,14 +35,15 @@ impl Run {
     }
 }
 
-/// The default discards everything, as is right for a server that does not store logs.
+/// One job's unacknowledged log output. Until `open` is called, it discards everything, because the server may not
+/// store logs.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Buffer {
     /// Wakes the sending task; `None`: output is discarded.
     wake: Option<Arc<Notify>>,
     head: Run,
     tail: Run,
-    /// Since when output has waited without any of it being acknowledged.
+    /// When the pending output started waiting. Each acknowledgement resets this time.
     since: Option<Instant>,
 }
 
@@ -70,12 +72,12 @@ impl Buffer {
         self.tail.bytes.extend(tail);
     }
 
-    /// Since when output waits, and how many bytes.
+    /// Returns when the pending output started waiting, and its size in bytes.
     pub(in crate::worker) fn pending(&self) -> Option<(Instant, usize)> {
         Some((self.since?, self.head.bytes.len() + self.tail.bytes.len()))
     }
 
-    /// The first `max` bytes as items. They stay until they are acknowledged.
+    /// Returns the first `max` bytes as log items. They stay in the buffer until they are acknowledged.
     pub(in crate::worker) fn peek(&mut self, lease: &LeaseRef, mut max: usize) -> Vec<LogItem> {
         let mut items = Vec::new();
         for run in [&self.head, &self.tail] {
@@ -114,7 +116,7 @@ impl Buffer {
         };
     }
 
-    /// Takes everything; later output is discarded.
+    /// Returns all buffered output, and discards any that is written later.
     pub(in crate::worker) fn close(&mut self, lease: &LeaseRef) -> Vec<LogItem> {
         std::mem::take(self).peek(lease, usize::MAX)
     }
@@ -130,7 +132,7 @@ mod tests {
         buffer
     }
 
-    /// Joins the items into runs.
+    /// Merges adjacent log items into (offset, bytes) segments.
     fn runs(items: Vec<LogItem>) -> Vec<(u64, Vec<u8>)> {
         let mut runs: Vec<(u64, Vec<u8>)> = Vec::new();
         for item in items {

@@ -1,4 +1,5 @@
-//! Sends claims and reports together with the last output of their jobs, so that the output can never cost a report.
+//! Attaches the remaining log output of finished jobs to claim and report requests. A problem with the output never
+//! causes a job's outcome to be lost.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use super::REQUEST_BYTES;
 use crate::{Answer, Call, Client, Error};
 use punctual_wire::{AppendLogs, Extended, LogItem, ReportLogs};
 
-/// How long a report waits for output that does not fit into its own request.
+/// Maximum time that a report is delayed to send the log output that does not fit into its request.
 const SURPLUS_TIME: Duration = Duration::from_secs(1);
 
 /// Bytes of output in `items`.

@@ -1,4 +1,4 @@
-//! What a worker sends of its jobs' logs, against a scripted server in virtual time.
+//! Tests how a worker sends job logs, against a scripted server in virtual time.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::{Client, Options, Request, Response, Transport, TransportError};
 #[derive(Clone, Copy, PartialEq)]
 enum Logs {
     Stored,
-    /// An older server.
+    /// The server is too old to support logs.
     Unknown,
     /// A proxy rejects every request that has logs.
     Rejected,
 }
 
-/// Grants one lease, and drains the worker when it is reported.
+/// A fake server that grants one lease, and drains the worker once the outcome is reported.
 struct Server {
     logs: Logs,
-    /// `log` or `report`, and the output, of each accepted request.
+    /// The type (`log` or `report`) and the log output of each accepted request.
     seen: Mutex<Vec<(&'static str, String)>>,
     claims: Mutex<u32>,
 }

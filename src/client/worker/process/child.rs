@@ -1,7 +1,7 @@
-//! One child from start to end.
+//! Starts one child process, collects its output, and stops it when necessary. The parent module's invariants apply.
 //!
-//! Callers: `worker::process`. Invariants: see there; every path out of [`run`] has waited for the child, and a
-//! dropped future kills the group (tokio then collects the child).
+//! Invariant: [`run`] always waits for the child before it returns. Dropping its future kills the process group, and
+//! tokio then reaps the child.
 
 use std::fmt;
 use std::os::fd::OwnedFd;
@@ -22,25 +22,25 @@ use super::tail::{Output, Tail};
 use super::{Observer, Stream};
 use crate::worker::{Stop, Work};
 
-/// How long output is still read after the child has ended: what it left behind may hold the pipes for ever.
+/// How long to keep reading output after the child exits. Background processes may keep the pipes open forever.
 const DRAIN_OUTPUT: Duration = Duration::from_millis(300);
-/// KILL comes this much before the handler would be dropped, so that its end can be seen.
+/// SIGKILL is sent this long before the handler would be dropped, so that the handler can still see the child exit.
 const KILL_MARGIN: Duration = Duration::from_millis(100);
 
-/// How a child ended.
+/// How a child process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// There was no child.
+    /// The process could not be started, for the given reason.
     NotStarted(String),
-    /// It is gone.
+    /// The process exited or was killed.
     Exited {
         /// Exit code; `None` when a signal ended it.
         code: Option<i32>,
-        /// The signal by name.
+        /// The name of the signal that ended the process, if any.
         signal: Option<String>,
-        /// Why it was told to stop, if it was.
+        /// Why the worker stopped the process, if it did.
         stopped: Option<Stop>,
-        /// The end of its output.
+        /// The last part of the process's output.
         output: Output,
     },
 }
@@ -77,7 +77,7 @@ impl fmt::Display for Ending {
     }
 }
 
-/// Starts the command and stays with it.
+/// Starts the command, and supervises it until it exits.
 pub(super) async fn run(
     command: &Command,
     work: &Work,
@@ -137,7 +137,7 @@ fn start(command: &Command, group: &Group) -> Result<Child, String> {
     }
     child
         .args(args)
-        // The worker's own, and its commands may be anybody's.
+        // Hide the worker's own credentials and settings, because commands may be untrusted.
         .env_remove("PUNCTUAL_TOKEN")
         .env_remove("PUNCTUAL_TOKEN_FILE")
         .env_remove("PUNCTUAL_JWT_FILE")
@@ -175,7 +175,7 @@ fn attach(
     let mut pipes = JoinSet::new();
     if let Some(mut stdin) = child.stdin.take() {
         pipes.spawn(async move {
-            // A child that does not read its input is its own affair.
+            // Ignore write errors, because the child does not have to read its input.
             let _unread = stdin.write_all(&input).await;
         });
     }
@@ -216,7 +216,8 @@ async fn read(
     }
 }
 
-/// TERM to the group, then KILL when the patience is over or the handler is about to be dropped.
+/// Sends SIGTERM to the process group. Sends SIGKILL after `patience`, or earlier if the handler is about to be
+/// dropped.
 async fn stop(
     child: &mut Child,
     group: &Group,
@@ -226,7 +227,7 @@ async fn stop(
     group.signal(Signal::SIGTERM);
     let until = tokio::time::Instant::now() + patience;
     loop {
-        // The lease may end sooner than it looked when the stop began.
+        // Recompute the time left, because the lease may now end sooner than expected.
         let left = until.saturating_duration_since(tokio::time::Instant::now());
         let step = left.min(work.time_left().saturating_sub(KILL_MARGIN));
         if step.is_zero() {
@@ -234,7 +235,7 @@ async fn stop(
         }
         let step = step.min(Duration::from_millis(200));
         if let Ok(status) = tokio::time::timeout(step, child.wait()).await {
-            // The leader is gone; what it started may not be.
+            // The child has exited, but processes that it started may still be running.
             group.signal(Signal::SIGKILL);
             return status;
         }

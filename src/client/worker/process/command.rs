@@ -1,6 +1,5 @@
-//! From a lease to a command line, its environment and its input.
-//!
-//! Callers: `worker::process`. Pure but for the users of this machine, and the variables that it sets for all.
+//! Builds a job's command line, environment and standard input from its lease. The only other inputs are this machine's
+//! users, system-wide environment and locale.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,24 +11,26 @@ use serde::{Deserialize, Serialize};
 use super::{AsCron, Source};
 use punctual_wire::{Instant, Lease};
 
-/// A command in a payload, as `import crontab` writes it. It runs as cron would run it: in the user's home, with cron's few
-/// variables and nothing else of the worker's environment. Unknown fields are refused: what is not understood must not run.
+/// A command in a job's payload, as `import crontab` writes it. It runs as under cron: in the user's home directory,
+/// with cron's minimal environment instead of the worker's. Unknown fields are rejected, so that a misunderstood
+/// command never runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PayloadCommand {
-    /// Program and arguments; exactly one of `argv` and `shell`.
+    /// The program and its arguments. Exactly one of `argv` and `shell` must be set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub argv: Option<Vec<String>>,
-    /// Text for a shell: `$SHELL -c`, by `env`, else `/bin/sh -c`.
+    /// A shell command. It runs with `$SHELL -c` if `env` sets `SHELL`, and otherwise with `/bin/sh -c`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shell: Option<String>,
-    /// Variables beside cron's own; all but `LOGNAME` may be changed.
+    /// Additional environment variables. They can override all of cron's defaults except `LOGNAME`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// Standard input; nothing when left out.
+    /// The command's standard input, which is empty by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,
-    /// User that the command was written for. A worker of root becomes that user; others refuse all but their own.
+    /// The user to run the command as. A worker that runs as root switches to this user. Other workers reject any user
+    /// but their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The output of a command that succeeds is not mailed.
@@ -42,23 +43,23 @@ pub struct PayloadCommand {
 pub struct Command {
     /// Program and arguments, never empty.
     pub argv: Vec<String>,
-    /// Its environment, beside what it inherits.
+    /// Environment variables, in addition to any inherited ones.
     pub env: BTreeMap<String, String>,
-    /// Whether it has this process's own environment too.
+    /// Whether the command inherits the worker's environment.
     pub inherits_env: bool,
-    /// Where it starts; `None`: where this process is.
+    /// The working directory. `None` uses the worker's.
     pub directory: Option<PathBuf>,
-    /// What it reads from standard input; empty: nothing.
+    /// The bytes to write to the command's standard input.
     pub stdin: Vec<u8>,
     /// Standard error goes into the pipe of standard output, which keeps their order.
     pub joins_output: bool,
-    /// As whom it runs; `None`: as this process.
+    /// The user to switch to. `None` keeps the worker's user.
     pub other_user: Option<String>,
-    /// As in [`PayloadCommand`].
+    /// Whether to mail the output only if the command fails.
     pub mail_only_on_failure: bool,
 }
 
-/// What a lease runs; the error says why it can never run here.
+/// Builds the command for a lease. An error explains why the job can never run on this worker.
 pub(super) fn for_lease(source: &Source, lease: &Lease) -> Result<Command, String> {
     let mut command = match source {
         Source::Argv(argv) => with_payload(argv.clone(), lease),
@@ -86,7 +87,7 @@ fn shell(program: &str, text: &str) -> Vec<String> {
 }
 
 fn with_payload(argv: Vec<String>, lease: &Lease) -> Command {
-    // With a line end, so that `read line` works; JSON readers do not mind.
+    // Add a newline, so that the shell's `read line` works. JSON parsers ignore it.
     let mut stdin = lease.payload.text().as_bytes().to_vec();
     stdin.push(b'\n');
     Command {
@@ -115,7 +116,7 @@ fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
         }
         _ => return Err("the payload needs exactly one of \"argv\" and \"shell\"".into()),
     };
-    // Users without a home have cron jobs too.
+    // Fall back to `/`, because users without a home directory can have cron jobs too.
     let home = env.get("HOME").map(PathBuf::from).filter(|h| h.is_dir());
     Ok(Command {
         argv,
@@ -129,7 +130,8 @@ fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
     })
 }
 
-/// The environment that cron gives a command: who it runs as, what the crontab sets, and what the machine sets for all.
+/// Builds the environment that cron would use, from the user's account, the crontab's variables and the system-wide
+/// variables.
 fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<String, String> {
     let mut default = |name: &str, value: String| {
         env.entry(name.to_owned()).or_insert(value);
@@ -141,7 +143,7 @@ fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<St
         default("USER", user.name.clone());
         env.insert("LOGNAME".into(), user.name);
     }
-    // Cron has them from pam_env.
+    // Cron loads these files through pam_env.
     for file in ["/etc/default/locale", "/etc/environment"] {
         let bytes = std::fs::read(file).unwrap_or_default();
         for (name, value) in String::from_utf8_lossy(&bytes)
@@ -161,7 +163,7 @@ fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<St
     env
 }
 
-/// A line of `/etc/environment`.
+/// Parses a line of `/etc/environment` into a name and a value.
 pub(super) fn variable(line: &str) -> Option<(&str, &str)> {
     let line = line.split('#').next()?.trim_start();
     let (name, value) = line
@@ -176,7 +178,7 @@ pub(super) fn variable(line: &str) -> Option<(&str, &str)> {
     is_name.then_some((name, value))
 }
 
-/// What the child is told about its lease, `PUNCTUAL_…`; a value that does not exist is not set.
+/// Builds the `PUNCTUAL_…` environment variables that describe the lease. Variables without a value are omitted.
 fn context(lease: &Lease) -> BTreeMap<String, String> {
     let instant = |at: Option<Instant>| at.map(|t| t.to_string());
     let pairs = [

@@ -1,16 +1,16 @@
-//! Ends commands whose worker is gone.
+//! Kills a worker's commands if the worker itself dies. Otherwise they would keep running alongside the job's next
+//! attempt.
 //!
-//! Purpose: a worker that was killed can stop nothing any more, and its commands would run on beside the next attempt.
-//! Callers: `process::child`, through [`Group`].
+//! The watchdog is a shell process that reads from a pipe which process groups are running. When the worker ends for
+//! any reason, the pipe closes, and the watchdog kills the remaining groups and exits.
 //!
-//! The guardian is a shell beside the worker. It reads from a pipe which process groups live, and when the pipe closes,
-//! because the worker ended in whatever way, it kills those that are left and ends too. Invariants:
-//! 1. It hears of a command before that starts (by a mark in the environment) and of its group as soon as there is one.
-//!    The time between is covered where `/proc` shows environments, so on Linux.
-//! 2. It kills no stranger: a number is not given away while its group lives, and a group is struck off when its leader
-//!    was waited for. Only in the moment between the worker's end and the kill could the number go round.
-//! 3. What ends the worker spares it: it has a process group and a name of its own, and ignores the signals of a
-//!    terminal. If it is killed all the same, the next command starts another, which hears of all that live.
+//! Invariants:
+//! 1. A command is registered before it starts, by a marker in its environment, and by its process group as soon as
+//!    that exists. The marker works only where `/proc` shows environments, which means Linux.
+//! 2. The watchdog kills no unrelated process. A process id is not reused while its group exists, and a group is
+//!    unregistered once its leader has been reaped. An id could be reused only between the worker's death and the kill.
+//! 3. The watchdog survives signals meant for the worker: it has its own process group and name, and ignores terminal
+//!    signals. If it is killed anyway, the next command starts a new one, which is told about all running commands.
 
 use std::collections::BTreeSet;
 use std::io::{self, PipeWriter, Write};
@@ -25,10 +25,11 @@ use tokio::process::{Child, Command};
 
 use crate::random_id;
 
-/// In the environment of every command: which start of a command it belongs to.
+/// The environment variable that marks each started command with a unique id, so that the watchdog can find it.
 pub(super) const MARK: &str = "PUNCTUAL_START";
 
-/// Reads `+ ONE` and `- ONE`, where ONE is a process group or a mark.
+/// The watchdog's shell script. The input line `+ ID` registers a process group or an environment marker, and `- ID`
+/// unregisters it.
 const SCRIPT: &str = r#"# Ends the commands of a worker that was killed.
 trap '' HUP INT QUIT TERM
 live=' '
@@ -53,14 +54,14 @@ for one in $(grep -lF "$@" /proc/[0-9]*/environ); do
   kill -s KILL -- "-$one" "$one"
 done"#;
 
-/// The worker's end of the guardian; one for all commands of a handler.
+/// The worker's handle to the watchdog process. All commands of a handler share it.
 #[derive(Default)]
 pub(super) struct Guardian(Mutex<Watched>);
 
 #[derive(Default)]
 struct Watched {
     shell: Option<Shell>,
-    /// Groups and marks, as the guardian knows them.
+    /// The process groups and environment markers that are registered with the watchdog.
     live: BTreeSet<String>,
 }
 
@@ -70,7 +71,7 @@ struct Shell {
 }
 
 impl Guardian {
-    /// One takes the place of another, in one message: the guardian never knows of neither.
+    /// Registers `new` and unregisters `gone` in one message, so that the command is never unregistered in between.
     fn change(&self, gone: Option<&str>, new: Option<&str>) {
         let watched = &mut *self.0.lock();
         let mut message = String::new();
@@ -95,7 +96,7 @@ impl Watched {
             if shell.pipe.write_all(message.as_bytes()).is_ok() {
                 return Ok(());
             }
-            // It is gone, or stands still. It must not wake up later and kill by what it knew.
+            // The watchdog has died or is stalled. Kill it, so that it cannot later act on an outdated list.
             let _gone = shell.child.start_kill();
             self.shell = None;
         }
@@ -114,7 +115,7 @@ impl Watched {
 impl Shell {
     fn start() -> io::Result<Self> {
         let (reader, pipe) = io::pipe()?;
-        // A guardian that does not read must not hold up the worker.
+        // Make the pipe non-blocking, so that a stalled watchdog cannot block the worker.
         fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let child = Command::new("/bin/sh")
             .args(["-c", SCRIPT])
@@ -128,17 +129,17 @@ impl Shell {
     }
 }
 
-/// The process group of one command; killed when dropped before [`Group::ended`], and by the guardian when this process
-/// ends first.
+/// The process group of one command. Dropping it before [`ProcessGroup::ended`] kills the group. If the worker dies
+/// first, the watchdog kills the group.
 pub(super) struct Group {
     guardian: Arc<Guardian>,
-    /// How the guardian knows it.
+    /// The id registered with the watchdog: first the environment marker, then the process group id.
     known_as: String,
     leader: Option<Pid>,
 }
 
 impl Group {
-    /// Before its command starts; the command must get [`Group::mark`].
+    /// Registers a command before it starts. Its environment must include [`ProcessGroup::mark`].
     pub(super) fn new(guardian: &Arc<Guardian>) -> Self {
         let known_as = format!("{MARK}={}", random_id());
         guardian.change(None, Some(&known_as));
@@ -149,12 +150,12 @@ impl Group {
         }
     }
 
-    /// Name and value for the environment of the command.
+    /// Returns the name and value of the marker variable for the command's environment.
     pub(super) fn mark(&self) -> Option<(&str, &str)> {
         self.known_as.split_once('=')
     }
 
-    /// The command runs and leads the group.
+    /// Records that the command has started as the group's leader, with process id `pid`.
     pub(super) fn began(&mut self, pid: u32) {
         let leader = i32::try_from(pid).ok().filter(|pid| *pid > 1);
         self.leader = leader.map(Pid::from_raw);
@@ -164,12 +165,12 @@ impl Group {
 
     pub(super) fn signal(&self, signal: Signal) {
         if let Some(leader) = self.leader {
-            // No such group: everything in it is gone already.
+            // An error means that every process in the group has already exited.
             let _gone = killpg(leader, signal);
         }
     }
 
-    /// The leader was waited for: its number may be given to somebody else from now on.
+    /// Unregisters the group after its leader has been reaped, because the process id can now be reused.
     pub(super) fn ended(&mut self) {
         self.leader = None;
         self.guardian.change(Some(&self.known_as), None);
@@ -206,7 +207,7 @@ mod tests {
         (group, child)
     }
 
-    /// What a guardian sees of its worker's end, in whatever way that ended; how the guardian ends then.
+    /// Simulates the worker's death by closing the pipe, and returns the watchdog's exit code.
     async fn worker_ends(guardian: &Guardian) -> Option<i32> {
         let Shell { mut child, pipe } = guardian.0.lock().shell.take().unwrap();
         drop(pipe);

@@ -1,11 +1,11 @@
-//! Environment variables that tell a command about its parents, its batch and its host.
+//! Builds the environment variables that tell a command about its parent jobs, its batch and its host.
 
 use punctual_wire::{Json, LeaseAdded, ParentResult};
 
 /// Linux cannot start a program with a variable of 128 KiB or more.
 const PARENTS_BYTES: usize = 120 << 10;
 
-/// A value that does not exist is not set.
+/// Returns the environment variables, omitting those without a value.
 pub(super) fn variables(added: &LeaseAdded) -> impl Iterator<Item = (String, String)> {
     let batch = added.batch.as_ref();
     let batch = batch.and_then(|batch| serde_json::to_string(batch).ok());

@@ -1,7 +1,10 @@
-//! Mails what a command wrote, by cron's rules.
+//! Mails a command's output, following cron's rules.
 //!
-//! Callers: `worker::process`. Invariants: no output, no mail; the mail program runs as the command's user; no setting of a
-//! payload becomes an option of it or a further header; a mail that fails changes no outcome.
+//! Invariants:
+//! 1. No mail is sent if there is no output.
+//! 2. The mail program runs as the command's user.
+//! 3. A payload cannot inject options for the mail program, or extra headers.
+//! 4. A failure to send mail does not change the job's outcome.
 
 use std::sync::Arc;
 
@@ -10,12 +13,12 @@ use parking_lot::Mutex;
 use super::{Command, Ending, Observer, Stream};
 use crate::worker::Work;
 
-/// Bytes of output in a mail.
+/// Maximum bytes of output in a mail.
 const BODY_MAX: usize = 1 << 20;
-/// Letters of a header's value: at four bytes each they fit the 998 of a line.
+/// Maximum number of characters in a header value. Even at four bytes each, they fit mail's line limit of 998 bytes.
 const HEADER_MAX: usize = 240;
 
-/// Keeps the beginning of a command's output on its way to another observer.
+/// Collects the start of a command's output for a mail, and forwards all output to another observer.
 pub(super) struct Letter {
     next: Arc<dyn Observer>,
     body: Mutex<Vec<u8>>,
@@ -29,7 +32,7 @@ impl Observer for Letter {
     fn output(&self, work: &Work, stream: Stream, bytes: &[u8]) {
         self.next.output(work, stream, bytes);
         let mut body = self.body.lock();
-        // One byte more tells that something is missing.
+        // Keep one extra byte to detect truncation.
         let room = BODY_MAX + 1 - body.len();
         body.extend(bytes.iter().take(room));
     }
@@ -43,7 +46,7 @@ impl Letter {
         }
     }
 
-    /// The command that sends it, if there is anything to send.
+    /// Builds the command that sends the mail, if there is anything to send.
     pub(super) fn sender(
         &self,
         mail_with: &[String],

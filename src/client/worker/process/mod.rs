@@ -1,23 +1,25 @@
-//! A handler that starts a process for each lease: what `punctual worker -- CMD…` runs.
+//! Runs each job as a child process, and turns its exit status into the job's outcome. `punctual worker -- CMD…` uses
+//! this handler.
 //!
-//! Purpose: map a lease to a child and the child's end to an outcome. Callers: `cli::worker`.
 //! Invariants:
-//! 1. A child is the leader of its own process group; a stop goes to the whole group: TERM, then KILL before the
-//!    lease's deadline. If the handler is dropped, the group is killed there and then.
-//! 2. Every child is waited for: no zombie stays. Pipes are closed when the child has ended, even if something that
-//!    it left behind holds them open.
-//! 3. If this process ends without that, killed or in a crash, a shell that watches it kills the groups (see `guardian`).
-//!    Any program that uses this handler gets that, given a `/bin/sh`. What left its group lives on.
-//! 4. Standard output and error go to the job's log in order of arrival. The outcome also holds their last [`TAIL_MAX`] bytes.
+//! 1. Each child leads its own process group. Stopping a job signals the whole group: first SIGTERM, then SIGKILL
+//!    before the lease's deadline. If the handler is dropped, the group is killed at once.
+//! 2. Every child is reaped, so no zombies remain. Pipes are closed when the child has exited, even if a background
+//!    process keeps them open.
+//! 3. If the worker crashes or is killed, a shell process kills the groups (see `watchdog`). This works in any program
+//!    that uses this handler, if `/bin/sh` exists. Processes that have left their group survive.
+//! 4. Standard output and error go to the job's log in order of arrival. The outcome also holds their last [`TAIL_MAX`]
+//!    bytes.
 //!
 //! | exit | outcome |
 //! | --- | --- |
-//! | 0 | success; the result holds the tail |
-//! | 75 | given back unspent, to be leased again after [`ProcessHandler::retry_later`] |
-//! | 65 | failure for good: no retry |
+//! | 0 | success; the result holds the end of the output |
+//! | 75 | requeued without using an attempt, to run after [`ProcessHandler::retry_later`] |
+//! | 65 | permanent failure, with no retry |
 //! | any other, or a signal | failure; retried as the policy says |
 //!
-//! Commands of payloads were written for cron, to which 75 and 65 mean nothing: there every code but 0 is a failure.
+//! Commands that come from a payload were written for cron, where 75 and 65 have no special meaning. For them, every
+//! non-zero code is an ordinary failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,14 +49,15 @@ pub const NOT_RETRYABLE: i32 = 65;
 /// How long a mail program may take.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is run for a lease.
+/// Where the command for each job comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// This program with these arguments; the payload goes to its standard input as JSON.
+    /// A fixed program and its arguments. The payload goes to its standard input as JSON.
     Argv(Vec<String>),
-    /// This text, by `/bin/sh -c`; the payload goes to its standard input as JSON.
+    /// A fixed shell command, run with `/bin/sh -c`. The payload goes to its standard input as JSON.
     Shell(String),
-    /// What the payload says ([`PayloadCommand`]). Whoever may submit work may run anything as this worker's user.
+    /// The command in each job's payload ([`PayloadCommand`]). Anyone who may submit jobs can then run anything as this
+    /// worker's user.
     Payload(AsCron),
 }
 
@@ -67,13 +70,13 @@ pub enum Stream {
     Err,
 }
 
-/// Watches children; all methods may be called from many tasks.
+/// Receives events about child processes. Its methods may be called from many tasks at once.
 pub trait Observer: Send + Sync + 'static {
-    /// A child was started.
+    /// Called when a child process has started.
     fn started(&self, _work: &Work, _pid: u32) {}
-    /// A child wrote something.
+    /// Called when a child process writes output.
     fn output(&self, _work: &Work, _stream: Stream, _bytes: &[u8]) {}
-    /// A child ended, or could not be started.
+    /// Called when a child process has ended, or could not be started.
     fn ended(&self, _work: &Work, _ending: &Ending, _took: Duration) {}
 }
 
@@ -81,19 +84,20 @@ impl Observer for () {}
 
 /// Runs a process for each lease.
 pub struct ProcessHandler {
-    /// What is run for each lease.
+    /// Where the command for each job comes from.
     pub source: Source,
-    /// How long work rests that a command gave back with exit code 75.
+    /// Delay before a job runs again after its command exits with code 75.
     pub retry_later: Duration,
-    /// Time between TERM and KILL after a cancel; a lease that ends allows less.
+    /// Time between SIGTERM and SIGKILL after a cancellation. It is shortened if the lease is about to end.
     pub kill_after: Duration,
-    /// Who is told when a command starts, writes and ends; `()` is nobody.
+    /// The observer to notify when a command starts, writes output or ends. Use `()` for none.
     pub observer: Arc<dyn Observer>,
     guardian: Arc<guardian::Guardian>,
 }
 
 impl ProcessHandler {
-    /// With 30 s after exit 75, ten seconds between TERM and KILL, and nobody watching.
+    /// Creates a handler with the defaults: a 30 s delay after exit code 75, 10 s between SIGTERM and SIGKILL, and no
+    /// observer.
     #[must_use]
     pub fn new(source: Source) -> Self {
         Self {
@@ -162,7 +166,8 @@ impl Handler for ProcessHandler {
     }
 }
 
-/// Without `retry_later` the command knows nothing of codes with a meaning.
+/// Converts a command's exit into the job's outcome. If `retry_later` is `None`, exit codes 75 and 65 have no special
+/// meaning.
 fn outcome(ending: &Ending, took: Duration, retry_later: Option<Duration>) -> Outcome {
     if let (
         Some(delay),
@@ -191,7 +196,8 @@ fn outcome(ending: &Ending, took: Duration, retry_later: Option<Duration>) -> Ou
             "output": output.text,
             "output_truncated": output.truncated,
         })),
-        // Nobody asked for this end but the worker: no attempt is spent. But cron never starts half a run again.
+        // A worker shutdown requeues the job without using an attempt. Cron commands are excluded, because cron never
+        // restarts an interrupted run.
         Ending::Exited {
             stopped: Some(Stop::Shutdown),
             ..
@@ -222,7 +228,7 @@ fn failure(ending: &Ending, took: Duration, retryable: bool) -> Outcome {
         (None, Some(_)) => "Exit",
         (None, None) => "Signal",
     };
-    // What a program says last is most often why it failed; dead letters are counted by it.
+    // The last line of output usually explains the failure, and dead letters are grouped by this message.
     let message = match (stopped, output.last_line()) {
         (None, said) if !said.is_empty() => format!("{ending}: {said}"),
         _ => ending.to_string(),

@@ -1,25 +1,25 @@
-//! The end of a child's output, bounded.
+//! Keeps the last part of a child process's output, up to a size limit.
 
 use std::collections::VecDeque;
 
-/// Bytes of output that are kept.
+/// Maximum number of bytes kept from the end of a command's output.
 pub const TAIL_MAX: usize = 16 << 10;
-/// Bytes that the kept text may take as JSON, so that an error with it stays within the bound of an error (16 KiB).
+/// Maximum size of the kept text as JSON, so that an error that includes it stays within the 16 KiB limit for errors.
 const JSON_MAX: usize = 14 << 10;
 
-/// Takes output as it comes and keeps the end.
+/// A buffer that keeps only the most recent output.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     bytes: VecDeque<u8>,
     truncated: bool,
 }
 
-/// Output as it is kept with an attempt.
+/// The part of a command's output that is stored with the attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Text; bytes that are no UTF-8 are replaced.
+    /// The output as text, with invalid UTF-8 replaced.
     pub text: String,
-    /// Something in front of it was cut.
+    /// Whether earlier output was dropped.
     pub truncated: bool,
 }
 
@@ -41,10 +41,10 @@ impl Tail {
         self.truncated |= over > 0 || !dropped.is_empty();
     }
 
-    /// The text; it begins at a letter and fits as JSON.
+    /// Returns the kept output. It starts at a character boundary, and fits into `JSON_MAX` bytes of JSON.
     pub(super) fn output(&self) -> Output {
         let bytes: Vec<u8> = self.bytes.iter().copied().collect();
-        // A cut may have gone through a letter: its rest (at most three bytes) is no letter of the output.
+        // Truncation may have split a UTF-8 character. Skip its remaining bytes, of which there are at most three.
         let broken = bytes
             .iter()
             .take(3)
@@ -68,7 +68,7 @@ impl Tail {
     }
 }
 
-/// Bytes of a letter inside a JSON string.
+/// Number of bytes that a character takes inside a JSON string.
 const fn json_len(c: char) -> usize {
     match c {
         '"' | '\\' | '\n' | '\r' | '\t' | '\u{8}' | '\u{c}' => 2,

@@ -1,4 +1,4 @@
-//! Real children: exit codes, signals, stops, input, environment, leftovers.
+//! Tests the process handler with real child processes: exit codes, signals, stopping, input, environment and cleanup.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests own their runtime and clock"
@@ -143,7 +143,7 @@ async fn a_cancel_stops_the_whole_group_politely_first() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         held.stop(Stop::CancelRequested);
     });
-    // Shell and child both have to go; the shell says goodbye.
+    // Both the shell and its child must stop. The shell prints "bye" when it gets SIGTERM.
     let (failed, _) = error(
         handler("trap 'echo bye; exit 9' TERM; sleep 60 & wait")
             .run(work)
@@ -417,7 +417,8 @@ fn variables_of_the_machine_are_read_as_pam_does() {
     assert_eq!(read, [("B", "two words"), ("C", "3"), ("D", "")]);
 }
 
-/// Arguments and input of a mail program that fails after it has read them, and the outcome of the command.
+/// Runs a job with a fake mail program that records its arguments and input, and then fails. Returns that record and
+/// the job's outcome.
 async fn mailed(payload: serde_json::Value) -> (String, Outcome) {
     let file = std::env::temp_dir().join(format!("punctual-mail-{}", crate::random_id()));
     let program = [

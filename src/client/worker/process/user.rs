@@ -1,9 +1,10 @@
-//! Whose commands a worker runs, and how a worker of root becomes each of them.
+//! Decides which users' commands a worker runs, and lets a worker that runs as root switch to those users.
 //!
-//! Callers: `worker::process`; [`exec_as`] is called by the program that [`AsCron::switch_with`] names.
-//! Groups cannot be set between fork and exec without unsafe code, so that program stands between worker and command.
-//! Invariant: nothing of a payload has an effect while the process is root's. Its variables (`LD_PRELOAD`) travel under
-//! other names, and its directory and program are looked for after the change.
+//! Supplementary groups cannot be set between fork and exec without unsafe code. So the worker starts the wrapper
+//! program in [`AsCron::switch_with`], which calls [`exec_as`].
+//!
+//! Invariant: the payload has no effect while the process runs as root. Its variables, such as `LD_PRELOAD`, are passed
+//! under other names, and its directory and program are looked up only after the switch.
 
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;
@@ -13,30 +14,31 @@ use nix::unistd::{self, User};
 use super::command::Command;
 use super::guardian::MARK;
 
-/// The label by which a command asks for a worker that can run it as its user.
+/// The worker label that lists the users whose commands the worker can run. Jobs require it to find a suitable worker.
 pub const USER_LABEL: &str = "user";
-/// In front of the names of a command's variables until the user is changed.
+/// Prefix that hides a command's environment variables until the user has been switched.
 const WRAPPED: &str = "PUNCTUAL_FOR_COMMAND_";
 
-/// How commands of payloads are run.
+/// Settings for running the commands in job payloads as cron would.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AsCron {
-    /// Run commands meant for another user as this one.
+    /// Whether to run every command as the worker's own user, even if the payload names another.
     pub ignore_user: bool,
-    /// Run only commands that name one of these users (`*`: any); empty: also those that name none.
+    /// If not empty, only commands that name one of these users are run (`*` matches any user). If empty, commands that
+    /// name no user are run too.
     pub users: Vec<String>,
-    /// A program and its first arguments, which gives the further ones (user, command) to [`exec_as`]; empty: the user is
-    /// never changed.
+    /// The wrapper program that switches users, and its first arguments. It must pass its remaining arguments (user,
+    /// command) to [`exec_as`]. If empty, the user is never switched.
     pub switch_with: Vec<String>,
-    /// A program like sendmail and its first arguments; empty: no mail is sent.
+    /// A sendmail-compatible program and its first arguments. If empty, no mail is sent.
     pub mail_with: Vec<String>,
 }
 
 impl AsCron {
-    /// Value of [`USER_LABEL`]: the users whose commands can be run here.
+    /// Returns the value for [`USER_LABEL`]: the users whose commands this worker can run.
     ///
     /// # Errors
-    /// One of [`Self::users`] cannot be.
+    /// The reason why the worker cannot run commands as one of [`Self::users`].
     pub fn announced(&self) -> Result<String, String> {
         if !self.users.is_empty() && !self.lists("*") {
             self.users
@@ -58,7 +60,7 @@ impl AsCron {
         unistd::geteuid().is_root() && !self.switch_with.is_empty()
     }
 
-    /// As whom a command runs; `None`: as this process, whose user has no name.
+    /// Chooses the user to run a command as. `None` means the worker's own user, when that has no account name.
     pub(super) fn user(&self, wanted: Option<&str>) -> Result<Option<User>, String> {
         if !self.users.is_empty() && !wanted.is_some_and(|name| self.lists(name)) {
             return Err(match wanted {
@@ -85,7 +87,7 @@ impl AsCron {
         named(name).map(Some)
     }
 
-    /// What has to be started so that a command runs as its user.
+    /// Wraps a command in the `switch_with` program if it must run as another user.
     pub(super) fn switched(&self, mut command: Command) -> Command {
         if let Some(user) = command.other_user.take() {
             command.argv = [self.switch_with.clone(), vec![user], command.argv].concat();
@@ -110,10 +112,10 @@ fn named(name: &str) -> Result<User, String> {
     found.ok_or_else(|| format!("this machine has no user {name:?}"))
 }
 
-/// Makes this process the user's for good, and then the command.
+/// Permanently switches this process to the user `name`, then replaces it with the command `argv`.
 ///
 /// # Errors
-/// Why either failed; nothing was run then.
+/// The reason why either step failed. The command has not run.
 pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
     let (program, arguments) = argv.split_first().ok_or("there is no program to run")?;
     let user = named(name)?;
@@ -126,7 +128,7 @@ pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
     for (name, value) in std::env::vars_os() {
         if let Some(name) = name.to_str().and_then(|n| n.strip_prefix(WRAPPED)) {
             if name == "HOME" {
-                // Users without a home have cron jobs too.
+                // Ignore a failure, because users without a home directory can have cron jobs too.
                 let _stays_in_the_root = std::env::set_current_dir(&value);
             }
             command.env(name, value);
@@ -142,7 +144,7 @@ fn join_groups(user: &User) -> nix::Result<()> {
     unistd::initgroups(&name, user.gid)
 }
 
-/// A command must not keep root's groups.
+/// Always fails on Apple systems, where `initgroups` is not available, because a command must not keep root's groups.
 #[cfg(target_vendor = "apple")]
 fn join_groups(_: &User) -> nix::Result<()> {
     Err(nix::Error::ENOTSUP)

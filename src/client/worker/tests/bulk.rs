@@ -1,4 +1,4 @@
-//! Bulk tasks: how jobs are grouped, and that each gets its own outcome.
+//! Tests how bulk tasks group jobs, and that each job gets its own outcome.
 
 use super::*;
 use crate::task::{Bulk, Task, TaskError, Tasks};

@@ -1,4 +1,5 @@
-//! A server in a few lines: hands out leases, takes reports, records every call with its time.
+//! Provides a minimal fake server for worker tests. It grants leases, accepts reports, and records every request with
+//! its time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use punctual_wire::{
 /// JSON that the server rejects as progress or result.
 pub(super) const BAD: &str = "1e999";
 
-/// A call as it came.
+/// A request that the fake server received.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Seen {
     Claim(Claim),
@@ -30,16 +31,16 @@ pub(super) enum Seen {
     SignOff,
 }
 
-/// What the server does.
+/// The fake server's configured behaviour and current state.
 pub(super) struct State {
     pub(super) ready: u32,
     pub(super) grant_max: u32,
     pub(super) failing_claims: u32,
     pub(super) failing_reports: u32,
     pub(super) retry_after: Option<Duration>,
-    /// On the way there.
+    /// Network delay before a claim reaches the server.
     pub(super) claims_take: Duration,
-    /// On the way back, with what was granted.
+    /// Network delay before a claim's response reaches the worker.
     pub(super) answers_take: Duration,
     pub(super) renewals_fail: bool,
     pub(super) renewals_panic: bool,
@@ -47,7 +48,7 @@ pub(super) struct State {
     pub(super) cancel: bool,
     pub(super) lost: Option<String>,
     pub(super) drain: bool,
-    /// A drain is not taken notice of.
+    /// Whether the server ignores drain requests.
     pub(super) deaf_to_drain: bool,
     pub(super) lease_ms: u64,
     pub(super) attempt_timeout: Option<Duration>,
@@ -57,7 +58,7 @@ pub(super) struct State {
     pub(super) rereads_token: bool,
     next: u64,
     open: u32,
-    /// When attempts reach their time limit.
+    /// When each execution's attempt reaches its time limit.
     limits: BTreeMap<String, Duration>,
     accepted: Vec<(ReportItem, Duration)>,
     seen: Vec<(Duration, Seen)>,
@@ -115,7 +116,7 @@ impl Fake {
         self.state.lock().seen.push((self.began.elapsed(), what));
     }
 
-    /// Resolves when nothing is ready and everything granted has been reported, lost or refused.
+    /// Waits until no job is ready, and every granted lease has been reported, lost or rejected.
     pub(super) async fn idle(&self) {
         loop {
             sleep(Duration::from_millis(50)).await;
@@ -166,7 +167,7 @@ impl Fake {
         at.windows(2).map(|w| w[1] - w[0]).collect()
     }
 
-    /// Whole seconds at which such calls came.
+    /// Returns the arrival times, in whole seconds, of the requests that match `want`.
     pub(super) fn times(&self, want: impl Fn(&Seen) -> bool) -> Vec<u64> {
         let s = self.state.lock();
         s.seen
@@ -193,7 +194,7 @@ impl Fake {
             .collect()
     }
 
-    /// The only report.
+    /// Asserts that exactly one report was accepted, and returns it with its time.
     pub(super) fn reported(&self) -> (ReportItem, Duration) {
         let s = self.state.lock();
         assert_eq!(s.accepted.len(), 1, "{:?}", s.accepted);
@@ -370,7 +371,7 @@ fn at(elapsed: Duration) -> Timestamp {
     Timestamp::from_millis(i64::try_from(elapsed.as_millis()).unwrap())
 }
 
-/// What is left of the lease or of the attempt's time, whichever ends first.
+/// Returns the milliseconds until the lease or the attempt's time limit ends, whichever is first.
 fn first_end(lease_ms: u64, limit: Option<Duration>, now: Duration) -> u64 {
     limit.map_or(lease_ms, |limit| {
         lease_ms.min(u64::try_from(limit.saturating_sub(now).as_millis()).unwrap())

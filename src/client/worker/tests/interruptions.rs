@@ -1,4 +1,4 @@
-//! Error pages of proxies, and tokens that stop being valid.
+//! Tests how a worker handles error pages from proxies, and tokens that stop being valid.
 
 use tokio::task::JoinHandle;
 

@@ -1,4 +1,4 @@
-//! One job's bad values affect that job alone, and a worker that cannot go on says so.
+//! Tests that one job's invalid values affect only that job, and that a worker that cannot continue returns an error.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The attempt's time limit: the work gets all of it, however late in a poll it came.
+//! Tests that a job gets its full time limit, however late in a long poll it arrives.
 
 use super::*;
 
@@ -21,7 +21,8 @@ async fn the_attempts_own_time_out_stops_the_handler_though_the_lease_lives() {
     assert_eq!(seen.lock().take(), Some((secs(18), Stop::TimedOut)));
 }
 
-/// For work that arrives after `came`: when a handler that does not stop was told to, why, and when it was dropped.
+/// Runs a job that arrives after `came` and never stops by itself. Returns when its handler was told to stop, the
+/// reason, and when it was dropped.
 async fn given(fake: &Fake, came: Duration) -> Option<(Duration, Stop, Duration)> {
     let told = Arc::new(Mutex::new(None));
     let dropped = Arc::new(Mutex::new(None));
@@ -80,8 +81,8 @@ async fn work_that_is_shorter_than_its_limit_succeeds_however_late_it_came() {
     assert_eq!((summary.claimed, summary.succeeded), (6, 6));
 }
 
-/// An answer that travelled long cannot be told from a long poll: the renewal that confirms the lease tells how much of
-/// the limit is left.
+/// The worker cannot tell a delayed response from a long poll. So it learns the remaining time limit from the renewal
+/// that confirms the lease.
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_ran_while_the_answer_travelled_is_not_given_twice() {
     let slow = |limit| {

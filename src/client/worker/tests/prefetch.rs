@@ -1,8 +1,8 @@
-//! Short jobs are prefetched; slow ones are never held back from other workers.
+//! Tests that short jobs are prefetched, and that slow jobs are never kept from other workers.
 
 use super::*;
 
-/// Claims take 10 ms.
+/// Creates a fake server whose claims take 10 ms.
 fn distant(jobs: u32) -> Fake {
     let fake = Fake::with_work(jobs);
     fake.set(|s| s.claims_take = Duration::from_millis(10));
@@ -68,7 +68,7 @@ async fn jobs_behind_a_slow_one_are_released_unspent() {
 /// The server takes back an unconfirmed lease without spending its attempt.
 #[tokio::test(start_paused = true)]
 async fn prefetched_jobs_are_confirmed_before_they_start_and_waiting_last_attempts_never() {
-    // Claims differ in size, so the last attempts begin at every position in turn.
+    // Claims differ in size, so vary the position at which jobs on their last attempt start to appear.
     let mut released = 0;
     for token in 140..145 {
         released += released_when_last_attempts_follow(token).await;

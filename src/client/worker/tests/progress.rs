@@ -1,4 +1,4 @@
-//! Progress reaches the server soon, and before the job's outcome.
+//! Tests that progress reaches the server promptly, and before the job's outcome.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! What a worker does right without being told: bounded reports, renewals beside a stubborn handler, a clean close.
+//! Tests the worker's built-in safeguards: size limits on reports, renewals while a handler blocks, and a clean
+//! shutdown.
 
 use super::*;
 
@@ -18,7 +19,7 @@ async fn a_result_over_the_bound_is_replaced_by_a_note() {
     );
 }
 
-/// A report that the server refuses would leave the lease to expire and the work to be done again.
+/// If the server rejected an oversized report, the lease would expire and the job would run again.
 #[tokio::test(start_paused = true)]
 async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
     use punctual_wire::limits;
@@ -63,8 +64,8 @@ async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
     assert_eq!(item.error.unwrap().kind, None, "an empty type is none");
 }
 
-/// Work that arrives between the wish to close and the end of the poll is nobody's yet: it is given back unspent, and no
-/// handler begins.
+/// A job that arrives after draining starts, but before the long poll ends, is released without running or using an
+/// attempt.
 #[tokio::test(start_paused = true)]
 async fn work_that_arrives_after_the_close_is_given_back_and_never_begun() {
     for gap in 0..20 {
@@ -78,7 +79,7 @@ async fn work_that_arrives_after_the_close_is_given_back_and_never_begun() {
         };
         let worker = tokio::spawn(Worker::new(settings(), fake.clone(), handler).run(drain));
         sleep(secs(1)).await;
-        // The drain call is slower than the work that comes: the poll still answers with it.
+        // Simulate a job that arrives before the drain request does, so that the long poll still returns it.
         fake.set(|s| s.deaf_to_drain = true);
         shutdown.drain();
         sleep(Duration::from_millis(gap)).await;

@@ -1,4 +1,4 @@
-//! Typed tasks as a worker's handler. The fake's leases have an empty kind and the payload `null`.
+//! Tests typed tasks as a worker's handler. The fake server's leases have an empty kind and the payload `null`.
 
 use super::*;
 use crate::task::{Task, TaskError, Tasks};

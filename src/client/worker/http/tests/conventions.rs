@@ -1,4 +1,4 @@
-//! Requests and responses are treated as HTTP expects, and secrets stay secret.
+//! Tests that HTTP jobs follow HTTP conventions, and do not leak secrets.
 
 use super::*;
 use punctual_wire::Cause;
@@ -21,7 +21,7 @@ impl WithSecret {
         Self(HttpHandler::new(settings).unwrap(), dir)
     }
 
-    /// `URL` in the request stands for the listener.
+    /// Runs an HTTP job against a test server, whose address replaces the text `URL` in `call`.
     async fn send(&self, call: &str, cause: Cause, response: String) -> (Outcome, String) {
         let (url, serving) = served(response).await;
         let call = call.replace("URL", url.trim_end_matches("/hook?a=1"));
