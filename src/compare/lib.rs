@@ -1,10 +1,11 @@
-//! Where a job that ran inside a program, under the `cron` crate over `chrono-tz`, would fire at other times here.
+//! Compares when a cron expression fires in Punctual and in a program that uses the `cron` and `chrono-tz` crates.
+//! Users can then see each difference and its reason before they migrate.
 //!
-//! Purpose: people who move see each difference with its reason before the first night, not after it.
-//! Callers: `cli::compare`. Pure: no clock, file or network.
+//! In names, "here" means Punctual, and "there" means the `cron` crate. This crate uses no clock, files or network.
+//!
 //! Invariants:
-//! 1. Every instant at which only one side fires within the time compared is counted, with one reason.
-//! 2. The work is bounded: at most [`STEPS_MAX`] instants are looked at; [`Comparison::until`] says how far that went.
+//! 1. Every time in the compared period at which only one side fires is counted, with one reason.
+//! 2. At most [`STEPS_MAX`] run times are examined. [`Comparison::until`] says how far the comparison got.
 
 #![cfg_attr(
     test,
@@ -30,95 +31,97 @@ mod process;
 
 use process::Process;
 
-/// How far ahead is compared.
+/// Length of the compared period: one year.
 const AHEAD: Millis = Millis(365 * 86_400_000);
-/// Instants looked at: every minute of a year fits.
+/// Maximum number of run times to examine. It is enough for every minute of a year.
 const STEPS_MAX: u64 = 1_000_000;
-/// The last year that the crate knows.
+/// The last year that the `cron` crate supports.
 const LAST_YEAR_THERE: &str = "2100";
 
-/// What is compared.
+/// The input of a comparison: an expression, its time zone and the period.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
-    /// The expression, as the program has it or as a crontab has it.
+    /// The cron expression, in the syntax of the `cron` crate or of a crontab.
     pub cron: &'a str,
-    /// IANA name.
+    /// The IANA name of the time zone.
     pub time_zone: &'a str,
-    /// Instants later than this, for a year.
+    /// The comparison covers the year after this time.
     pub after: Timestamp,
-    /// Differences listed at most; all are counted.
+    /// Maximum number of differences to list. All differences are counted.
     pub shown: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Comparison {
-    /// Up to where was compared.
+    /// The end of the period that was compared.
     pub until: Instant,
-    /// That is the whole year: neither a refusal nor the bound ended it before.
+    /// Whether the whole year was compared. It is false if the `cron` crate rejected the input, or the step limit was
+    /// reached.
     pub complete: bool,
-    /// Why the expression cannot be written here as it is; its times there are compared all the same.
+    /// Why Punctual rejects the expression as written. An equivalent rule is compared instead.
     pub refused_here: Option<String>,
-    /// Why the crate does not take the expression: then nothing was compared.
+    /// Why the `cron` crate rejects the expression or time zone. If set, nothing was compared.
     pub refused_there: Option<String>,
-    /// The expression given to the crate, when that needs a second in front of five fields.
+    /// The expression that was passed to the `cron` crate, if a seconds field had to be added.
     pub compared_as: Option<String>,
-    /// How many instants differ.
+    /// Number of run times that differ.
     pub total: u64,
-    /// The same by reason.
+    /// Number of differences for each reason.
     pub reasons: Vec<Counted>,
-    /// The first ones.
+    /// The first differences, up to [`Question::shown`].
     pub differences: Vec<Difference>,
-    /// The rule that names the wall-clock times that the crate reads, when the expression itself does not.
+    /// A Punctual rule with the same local times as the `cron` crate uses, if the original expression gives other
+    /// times.
     pub rule_as_there: Option<serde_json::Value>,
 }
 
-/// An instant at which one side fires and the other does not.
+/// A time at which only one of the two schedulers fires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub at: Instant,
-    /// On the wall clock of the zone.
+    /// The local time in the compared time zone.
     pub local: String,
-    /// Who fires.
+    /// The scheduler that fires at this time.
     pub fires: Side,
-    /// Why the other one does not.
+    /// Why the other scheduler does not fire.
     pub reason: Reason,
 }
 
-/// How often a reason applies.
+/// The number of differences that have one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Counted {
     pub reason: Reason,
-    /// Instants.
+    /// Number of run times that differ for this reason.
     pub count: u64,
-    /// The reason in words.
+    /// A human-readable explanation of the reason.
     pub detail: &'static str,
 }
 
-/// One of the two.
+/// One of the two schedulers that are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
     /// Punctual.
     Here,
-    /// A scheduler on the `cron` crate.
+    /// A scheduler built on the `cron` crate.
     There,
 }
 
 macro_rules! reasons {
     ($($name:ident = $word:literal, $detail:literal;)*) => {
-        /// Why the two differ.
+        /// Why Punctual and the `cron` crate fire at different times.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Reason { $(#[doc = $detail] $name,)* }
 
         impl Reason {
-            /// The word shown for it.
+            /// The reason's short name, such as `day_numbers`.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $word,)* }
             }
 
-            /// For people.
+            /// A human-readable explanation of the reason.
             #[must_use]
             pub const fn detail(self) -> &'static str {
                 match self { $(Self::$name => $detail,)* }
@@ -142,10 +145,10 @@ reasons! {
     ZoneData = "zone_data", "the time zone data in chrono-tz is older than Punctual's, and has a different offset for this time";
 }
 
-/// Compares the next year.
+/// Compares the run times in the year after `question.after`.
 ///
 /// # Errors
-/// Neither side can read the expression, or the zone is unknown: why it is refused here.
+/// Punctual's error message, if neither scheduler can parse the expression, or the time zone is unknown.
 pub fn compare(question: Question<'_>, zones: &ZoneData) -> Result<Comparison, String> {
     within(STEPS_MAX, question, zones)
 }
@@ -163,7 +166,7 @@ fn within(steps_max: u64, question: Question<'_>, zones: &ZoneData) -> Result<Co
     let ours = compiled(question.cron, None);
     let (schedule, compared_as) = match process::read(question.cron) {
         Ok(read) => read,
-        // Nothing fires there, so there is nothing to compare.
+        // The `cron` crate rejects the expression, so there is nothing to compare.
         Err(refused) => return ours.map(|_| Comparison::refused_there(question.after, refused)),
     };
     let rule = Rule::from(&schedule);
@@ -210,7 +213,7 @@ impl Comparison {
     }
 }
 
-/// The fields of a rule that say something.
+/// Builds a rule's JSON with only the relevant fields.
 fn short(rule: &Rule, zone: &str) -> serde_json::Value {
     let mut fields = serde_json::Map::new();
     fields.insert("cron".into(), rule.cron.as_deref().into());
@@ -221,13 +224,15 @@ fn short(rule: &Rule, zone: &str) -> serde_json::Value {
     fields.into()
 }
 
-/// The steps from our reading of an expression to the crate's: at which of them an instant changes is the reason.
+/// Three interpretations of an expression, going step by step from Punctual's to the `cron` crate's. The step at which
+/// a run time changes identifies the reason for a difference.
 struct Sides {
-    /// The expression as it is read here.
+    /// The expression as Punctual interprets it.
     here: Compiled,
-    /// The same with the crate's days of the week.
+    /// The expression with the `cron` crate's weekday numbering.
     by_name: Option<Compiled>,
-    /// The same, and both day fields must match: all wall-clock times of the crate. None if there are none.
+    /// Like `by_name`, but both day fields must match, which gives exactly the `cron` crate's local times. `None` if
+    /// there are no such times.
     as_there: Option<Compiled>,
 }
 
@@ -294,7 +299,7 @@ impl Sides {
         }
     }
 
-    /// Why only one side fires at an instant; `fire` is ours.
+    /// Finds why only one scheduler fires at `at`. `fire` is Punctual's run at that time, if any.
     fn reason(&self, at: Timestamp, fire: Option<Fire>, process: &Process) -> Reason {
         let names = |rule: &Compiled| {
             let next = rule.next(at.minus(Millis(1)));
@@ -309,7 +314,7 @@ impl Sides {
                 Reason::DayNumbers
             };
         }
-        // Both name this time of day, or neither does: it is the clock.
+        // Both schedulers interpret the expression alike here, so the difference comes from how they handle time.
         let local = self.here.local(at);
         if !local.starts_with(&process.local(at)) {
             return Reason::ZoneData;

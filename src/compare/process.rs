@@ -1,6 +1,6 @@
-//! A scheduler inside a program, as the `cron` crate over `chrono-tz` makes it run.
+//! Simulates an in-process scheduler that is built on the `cron` and `chrono-tz` crates.
 //!
-//! Callers: `compare`. Invariant: each answer is later than the one before, whatever the crate says.
+//! Invariant: each returned start time is later than the previous one, even if the `cron` crate returns a past time.
 
 use chrono::{DateTime, TimeDelta, TimeZone};
 use chrono_tz::Tz;
@@ -8,11 +8,11 @@ use cron::Schedule;
 
 use punctual_base::time::Timestamp;
 
-/// No repeated stretch of a wall clock is longer, in seconds.
+/// Maximum length of the period that a clock change can repeat, in seconds.
 const REPEATED_MAX: usize = 86_400;
 
-/// Reads an expression as the crate does. It wants a second in front of the five fields of a crontab: then the expression
-/// that was read comes too.
+/// Parses an expression with the `cron` crate. A five-field expression first gets a seconds field, and that longer
+/// expression is returned too.
 pub(super) fn read(text: &str) -> Result<(Schedule, Option<String>), String> {
     if text.split_whitespace().count() != 5 {
         return parse(text).map(|schedule| (schedule, None));
@@ -21,7 +21,8 @@ pub(super) fn read(text: &str) -> Result<(Schedule, Option<String>), String> {
     parse(&with_second).map(|schedule| (schedule, Some(with_second)))
 }
 
-/// The crate's message is the expression, a mark below the place, and mostly a reason.
+/// Parses an expression, and shortens the `cron` crate's error to one line. The original has the expression, a `^`
+/// marker, and usually a reason.
 fn parse(text: &str) -> Result<Schedule, String> {
     text.parse::<Schedule>().map_err(|error| {
         let message = error.to_string();
@@ -33,22 +34,23 @@ fn parse(text: &str) -> Result<Schedule, String> {
     })
 }
 
-/// A start of the job.
+/// One start of the job in the simulated scheduler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Start {
     pub(super) at: Timestamp,
-    /// Not because this time has come, but because the answer had passed already.
+    /// Whether the job started immediately because the `cron` crate returned a time in the past.
     pub(super) at_once: bool,
 }
 
-/// The loop of such a program: `schedule.after(&last).next()`, wait, run, again.
+/// Simulates the usual loop around the `cron` crate: call `schedule.after(&last).next()`, wait, run the job, and
+/// repeat.
 pub(super) struct Process {
     schedule: Schedule,
     last: DateTime<Tz>,
 }
 
 impl Process {
-    /// A program that begins to wait at `after`. None if `chrono-tz` has no such zone.
+    /// Starts the simulation at `after`. Returns `None` if `chrono-tz` does not know the time zone.
     pub(super) fn new(schedule: Schedule, zone: &str, after: Timestamp) -> Option<Self> {
         let zone: Tz = zone.parse().ok()?;
         let last = zone.timestamp_millis_opt(after.millis()).single()?;
@@ -61,8 +63,8 @@ impl Process {
             self.last = next;
             return Some(start(next, false));
         }
-        // In the second pass of a repeated hour the crate answers with the first one. The program does not wait for what
-        // has passed, so it runs the job at once and asks again, until the hour is over.
+        // When a clock change repeats an hour, the `cron` crate returns times from the first pass, which are in the
+        // past. So the program runs the job immediately, again and again, until the hour is over.
         let second = TimeDelta::seconds(1);
         let at = self.last + second;
         for _ in 0..REPEATED_MAX {
@@ -79,7 +81,7 @@ impl Process {
         Some(start(at, true))
     }
 
-    /// An instant on the wall clock of this zone data, as `2026-03-29T03:00:00`.
+    /// Formats `at` as local time with `chrono-tz`'s zone data, such as `2026-03-29T03:00:00`.
     pub(super) fn local(&self, at: Timestamp) -> String {
         let there = self
             .last

@@ -1,4 +1,4 @@
-//! Real differences, each in the zone and the night where people meet it.
+//! Tests each kind of difference with a real time zone and date on which it occurs.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn compared(cron: &str, time_zone: &str, after: &str) -> Comparison {
     compare(question, &ZoneData::bundled()).unwrap()
 }
 
-/// The first differences as `local side reason`.
+/// Formats each listed difference as its local time, scheduler and reason.
 fn shown(comparison: &Comparison) -> Vec<String> {
     let line = |d: &Difference| {
         let (local, reason) = (d.local.get(..22).unwrap(), d.reason.as_str());
@@ -75,7 +75,7 @@ fn a_repeated_hour_is_silent_there() {
 
 #[test]
 fn an_answer_that_has_passed_does_not_hold_up_the_comparison() {
-    // 01:20 in the second pass: the crate answers 01:30 of the first one.
+    // At 01:20 in the repeated hour, the `cron` crate returns 01:30 of the first pass, which is in the past.
     let found = compared(
         "0 */15 * 1 11 *",
         "America/New_York",
