@@ -1,4 +1,4 @@
-//! The `[backup]` section: its values, keys and checks.
+//! Defines and validates the `[backup]` section of the configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;

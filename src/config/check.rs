@@ -1,6 +1,4 @@
-//! What must hold between keys.
-//!
-//! Callers: `config`. Pure; looks at nothing outside the value.
+//! Checks that the configuration keys are consistent with each other. It does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +10,7 @@ use super::keys::EXAMPLE_SECRET;
 use super::read::Problem;
 use super::{ClockMode, ServeConfig};
 
-/// Whether `address` (`host:port`) never leaves the machine. A name that would have to be looked up may.
+/// Whether `address` (`host:port`) is a loopback address. Host names other than `localhost` count as remote.
 fn is_on_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -1,6 +1,5 @@
-//! Configuration from the process's surroundings: environment variables, the host name and the container's memory limit.
-//!
-//! Callers: `config::loaded`. Every key has a variable, derived from its path. Pure: `node` reads the real values.
+//! Derives configuration from environment variables, the host name and the container's memory limit. Every key has a
+//! variable, named after its path. This module does no I/O: `node` reads the actual values.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +10,14 @@ use super::read::{self, PEERS};
 use super::{PeerConfig, Problem, ServeConfig};
 
 const PREFIX: &str = "PUNCTUAL_";
-/// [`super::Overrides::peer_secrets`] carries this key, which also replaces `peer_secret_file`.
+/// The key that is skipped here, because [`super::Overrides::peer_secrets`] sets it and also overrides
+/// `peer_secret_file`.
 const PEER_SECRET: &str = "peer_secret";
 const MIB: u64 = 1 << 20;
 /// Memory allowed for each API connection. A waiting worker with ten leases takes about 50 KiB.
 const CONNECTION_BYTES: u64 = 64 << 10;
 
-/// What a process finds around itself.
+/// The environment variables, host name and memory limit of a process.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Environment {
     /// Environment variables. `None` is a value that is not UTF-8.
@@ -49,7 +49,7 @@ fn paths() -> impl Iterator<Item = &'static str> {
 pub(super) type Sources = Vec<(&'static str, String)>;
 
 impl Environment {
-    /// Whether the variables can stand in for a configuration file. They must at least say where the data goes.
+    /// Whether the node can start without a configuration file, which requires `PUNCTUAL_DATA_DIR`.
     #[must_use]
     pub fn replaces_file(&self) -> bool {
         self.value("data_dir").is_some()
@@ -121,7 +121,7 @@ impl Environment {
         }
     }
 
-    /// Derives from the memory limit each memory setting that `is_set` says the operator left out.
+    /// Derives memory settings from the memory limit, except those that the operator has set (`is_set`).
     pub(super) fn fit_memory(
         &self,
         config: &mut ServeConfig,
@@ -159,7 +159,7 @@ impl Environment {
     }
 }
 
-/// Text needs no quotes, a list may be separated by commas, and anything may be written as in TOML.
+/// Sets a key from a variable's value. It accepts TOML syntax, unquoted strings and comma-separated lists.
 fn set(key: &Key, text: &str, config: &mut ServeConfig) -> Result<(), String> {
     let sample = [key.default, key.example].concat();
     let explain = |why: String| format!("{why} (allowed: {})", key.range);

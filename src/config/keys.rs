@@ -1,6 +1,6 @@
-//! The configuration keys: one definition for the reader and for the reference.
+//! Defines the configuration keys once, for both the parser and the generated reference.
 //!
-//! Callers: `config::read`, `config::reference`. Invariant: `default` is what [`ServeConfig::default`] holds.
+//! Invariant: each key's `default` matches [`ServeConfig::default`].
 
 mod oidc;
 mod sections;
@@ -18,38 +18,38 @@ use super::{PeerConfig, ServeConfig};
 /// Whether all nodes must agree on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Each node has its own.
+    /// Each node may have its own value.
     Node,
-    /// The same on every node.
+    /// All nodes must have the same value.
     Cluster,
 }
 
-/// One key of the file.
+/// The definition of one configuration key.
 pub struct Key {
     /// Section and name, such as `raft.heartbeat`.
     pub path: &'static str,
-    /// What it means, in lines of at most 90 letters.
+    /// The key's description, in lines of at most 90 characters.
     pub doc: &'static [&'static str],
-    /// Its default as TOML; empty when absence itself is the default.
+    /// The default value as TOML. Empty if the key is unset by default.
     pub default: &'static str,
     /// An example as TOML for a key without a default.
     pub example: &'static str,
-    /// What is allowed, for people.
+    /// A description of the allowed values.
     pub range: &'static str,
     /// Whether all nodes must agree.
     pub scope: Scope,
-    /// Version that added it.
+    /// The version that added the key.
     pub since: &'static str,
     /// Stores a value, or says what is wrong with it.
     pub set: fn(&mut ServeConfig, &DeValue<'_>) -> Result<(), String>,
-    /// What a configuration holds, as TOML; `None` for nothing, and for a secret.
+    /// Returns the key's value as TOML, or `None` if it is unset or secret.
     pub get: fn(&ServeConfig) -> Option<String>,
 }
 
 /// One key of a `[[peers]]` entry; all are required.
 pub struct PeerKey {
     pub name: &'static str,
-    /// What it means.
+    /// The key's description.
     pub doc: &'static str,
     /// An example as TOML.
     pub example: &'static str,
@@ -71,7 +71,7 @@ pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key
     }
 }
 
-/// The secret that the reference shows; refused, because everybody can read it there.
+/// The example secret in the configuration reference. It is rejected, because it is public.
 pub const EXAMPLE_SECRET: &str = "this-is-no-secret-make-your-own-one";
 
 /// Every key outside `[[peers]]`, in the order of the reference.
@@ -82,7 +82,7 @@ pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
         .chain(super::backup::KEYS)
 }
 
-/// Those in front of the first section.
+/// The top-level keys, which belong to no section.
 const TOP: &[Key] = &[
     Key {
         default: "false",

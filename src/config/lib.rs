@@ -1,14 +1,11 @@
-//! What `punctual serve` is told: a TOML file, environment variables and flags over it, checked as a whole.
+//! Loads the configuration of `punctual serve` from a TOML file, environment variables and flags. The result is a
+//! [`ServeConfig`], or a list of all errors, each with its position and fix.
 //!
-//! Purpose: turn a file and flags into one plain value, [`ServeConfig`], or into every mistake at once, each with its
-//! place and the fix.
-//! Callers: `cli::serve` and `cli::config` read it, `node::run` takes it. It uses `calendar` for durations and `raft` for the form of secrets,
-//! and starts nothing.
 //! Invariants:
-//! 1. One table, [`keys::keys`], says what each key is called, means, defaults to and may be; the reader and
-//!    `config/reference.toml` both come from it.
-//! 2. A [`ServeConfig`] that passed [`ServeConfig::check`] is complete: nothing in it is looked up elsewhere.
-//! 3. Unknown keys are refused, never ignored.
+//! 1. One table, [`keys::keys`], defines each key's name, description, default and allowed values. Both the parser and
+//!    `config/reference.toml` are based on it.
+//! 2. A [`ServeConfig`] that passed [`ServeConfig::check`] is complete: no setting is looked up elsewhere.
+//! 3. Unknown keys are rejected, never ignored.
 
 #![cfg_attr(
     test,
@@ -42,30 +39,32 @@ pub use environment::{Environment, variable_of};
 pub use loaded::{Loaded, Setting};
 pub use read::{ConfigError, Problem};
 
-/// Everything one node is told at its start.
+/// The complete configuration of one node.
 ///
-/// Durations are of the monotonic clock. Changing any of it needs a restart of the node.
+/// Durations are measured on the monotonic clock. Any change needs a restart of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServeConfig {
     /// Development: one node, loopback only, no authentication, and the manual clock is allowed.
     pub dev: bool,
     /// Where replicated time comes from; [`ClockMode::Manual`] only with `dev`.
     pub clock: ClockMode,
-    /// How far wall clocks may be apart, or leap, before the cluster asks who is right.
+    /// Maximum difference between the nodes' wall clocks. A leader that is further from the majority gives up
+    /// leadership.
     pub max_clock_skew: Duration,
-    /// How far a leader's wall clock may be from what it should show, before somebody has to vouch for it.
+    /// Largest jump of the leader's wall clock that is accepted without confirmation by a majority or an operator.
     pub max_clock_leap: Duration,
     /// This node's number, unique in the cluster; at least 1.
     pub node_id: u64,
-    /// `node_id` was, or is to be, taken from the host name.
+    /// Whether `node_id` is derived from the host name.
     pub node_id_from_hostname: bool,
-    /// Name of the cluster; nodes of another name are refused.
+    /// Name of the cluster. Nodes with a different cluster name cannot connect.
     pub cluster_name: String,
     /// Directory of everything the node stores; one per node, on a local disk.
     pub data_dir: PathBuf,
-    /// Free bytes on that disk below which a leader takes no new work; `None`: by the size of the disk.
+    /// Free disk space in bytes below which the leader rejects new work. If `None`, it is derived from the disk's size.
     pub disk_reserve: Option<u64>,
-    /// Bytes of memory from which the defaults of caches and buffers follow; `None`: the container's limit, if there is one.
+    /// Memory in bytes from which the default cache and buffer sizes are derived. If `None`, the container's limit is
+    /// used.
     pub memory_limit: Option<u64>,
     /// Where the API listens.
     pub listen: SocketAddr,
@@ -73,47 +72,46 @@ pub struct ServeConfig {
     pub api_url: Option<String>,
     /// URL of the console in notifications; [`ServeConfig::own_api_url`] when absent.
     pub console_url: Option<String>,
-    /// Further names under which clients reach it, such as that of a load balancer.
+    /// Additional host names of the API, such as a load balancer's.
     pub api_hosts: Vec<String>,
-    /// The certificate that clients are shown; without one the API speaks plain HTTP.
+    /// The API's certificate. Without one, the API uses plain HTTP.
     pub tls: TlsConfig,
-    /// The certificate that other nodes are shown; without one they speak plain TCP.
+    /// The certificate for connections between nodes. Without one, they use plain TCP.
     pub peer_tls: TlsConfig,
     /// The authorities that sign the certificates of nodes.
     pub peer_ca_file: Option<PathBuf>,
-    /// Where the node listens for other nodes; `None` for a node that is alone.
+    /// The address on which the node listens for other nodes. `None` for a single node.
     pub peer_listen: Option<SocketAddr>,
-    /// Every node of the cluster, this one included; empty for a node that is alone.
+    /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,
     /// Wait to be added to a running cluster instead of founding one from `peers`.
     pub join: bool,
-    /// A node that comes back with an empty disk gets its vote without an operator.
+    /// Whether a node that restarts with an empty disk becomes a voter again automatically.
     pub auto_replace: bool,
-    /// A node in `peers` that is not a member of the running cluster becomes one without an operator.
+    /// Whether a node in `peers` that is not yet a member joins the running cluster automatically.
     pub auto_join: bool,
-    /// Start although the node's own record says that its log lost acknowledged entries (a single node only).
+    /// Start even if the log has lost acknowledged entries. Allowed only for a single node.
     pub accept_data_loss: bool,
-    /// Let everybody who sends no token do everything.
+    /// Give full access to requests without a token.
     pub insecure_no_auth: bool,
-    /// The file that holds the first admin token, if the cluster is not to draw one.
+    /// The file with the first admin token. If `None`, the cluster generates the token.
     pub admin_token_file: Option<PathBuf>,
-    /// What the nodes of the cluster know and strangers do not.
+    /// The shared secrets with which nodes authenticate each other.
     pub peer_secrets: PeerSecrets,
-    /// The file that it was, or is to be, read from.
+    /// The file from which `peer_secrets` is read.
     pub peer_secret_file: Option<PathBuf>,
     /// Let nodes listen for each other beyond loopback without a secret.
     pub peer_port_unprotected: bool,
-    /// Logging.
     pub log: LogConfig,
-    /// Elections.
+    /// Heartbeat and election timing.
     pub raft: RaftConfig,
-    /// Snapshots and the log that is kept.
+    /// Snapshot frequency and log retention.
     pub snapshot: SnapshotConfig,
-    /// Memory of the store.
+    /// Memory limits of the store.
     pub store: StoreConfig,
-    /// Bounds on what waits in memory.
+    /// Limits on connections, waiting claims and queued writes.
     pub bounds: BoundsConfig,
-    /// The HTTP calls that the node makes.
+    /// Settings of the built-in worker for HTTP jobs.
     pub http_calls: HttpCallsConfig,
     /// Single sign-on.
     pub oidc: punctual_oidc::Settings,
@@ -121,14 +119,14 @@ pub struct ServeConfig {
     pub backup: BackupConfig,
 }
 
-/// Another node, or this one, as the cluster's first configuration names it.
+/// One node in the cluster's initial membership (`[[peers]]`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerConfig {
-    /// Its number.
+    /// The node's id.
     pub id: u64,
-    /// `host:port` of its peer listener.
+    /// The `host:port` at which other nodes reach the node.
     pub peer_addr: String,
-    /// URL of its API.
+    /// The URL of the node's API.
     pub api_url: String,
 }
 
@@ -138,12 +136,12 @@ pub enum ClockMode {
     /// The machine's clock.
     #[default]
     System,
-    /// It stands still until `POST /v1/dev/clock:advance` moves it.
+    /// A clock that advances only through `POST /v1/dev/clock:advance`.
     Manual,
 }
 
 impl ClockMode {
-    /// As the file says it.
+    /// Returns the value as it is written in the configuration file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -153,36 +151,35 @@ impl ClockMode {
     }
 }
 
-/// Certificate and key, in PEM; both or none.
+/// The PEM files of a certificate and its key. Set both or neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// The certificate, and those between it and the authority that clients trust.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate_file: Option<PathBuf>,
-    /// Its private key.
+    /// The certificate's private key.
     pub key_file: Option<PathBuf>,
 }
 
 /// Logging to standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// Directives as `tracing` reads them: `info`, `info,punctual_raft=debug`.
+    /// A `tracing` filter, such as `info` or `info,punctual_raft=debug`.
     pub level: String,
-    /// Form of a line.
     pub format: LogFormat,
 }
 
-/// Form of a log line.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl LogFormat {
-    /// As the file says it.
+    /// Returns the value as it is written in the configuration file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -192,29 +189,29 @@ impl LogFormat {
     }
 }
 
-/// Elections. A machine that vanished is replaced after `election_max`.
+/// Heartbeat and election timing. An unresponsive leader is replaced after `election_max`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftConfig {
     /// Pause between two heartbeats of the leader; below half of `election_min`.
     pub heartbeat: Duration,
-    /// Shortest wait before a node stands again.
+    /// Minimum wait before a node starts another election.
     pub election_min: Duration,
-    /// Longest such wait; above `election_min`.
+    /// Maximum wait before a node starts another election. Must be above `election_min`.
     pub election_max: Duration,
 }
 
-/// Snapshots and the log that is kept.
+/// Snapshot frequency and log retention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotConfig {
     /// A snapshot is taken after this many bytes of log.
     pub log_bytes: u64,
-    /// Or after this time, if anything changed.
+    /// A snapshot is also taken after this time, if anything changed.
     pub interval: Duration,
-    /// Log kept behind the applied index, so that a node that was away needs no snapshot.
+    /// Bytes of applied log to keep, so that a node that was down can catch up without a snapshot.
     pub log_tail_bytes: u64,
 }
 
-/// Memory of the store.
+/// Memory limits of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
     /// Block cache, in bytes.
@@ -223,29 +220,30 @@ pub struct StoreConfig {
     pub write_buffer_bytes: u64,
 }
 
-/// Bounds on what waits in memory.
+/// Limits on connections, waiting claims and queued writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundsConfig {
-    /// Open API connections.
+    /// Maximum number of open API connections.
     pub connections_max: u32,
-    /// Claims that wait for work at the leader.
+    /// Maximum number of claims that wait for work at the leader.
     pub waiting_claims_max: u32,
-    /// Commands that wait for the log; more are answered 429.
+    /// Maximum number of commands that wait to be written to the log. Further writes get status 429.
     pub queued_commands_max: u32,
 }
 
-/// The HTTP calls that a node makes.
+/// Settings of the node's built-in worker for HTTP jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpCallsConfig {
-    /// Whether it makes any.
+    /// Whether this node runs HTTP jobs.
     pub enabled: bool,
-    /// How many at a time.
+    /// Maximum number of concurrent HTTP jobs.
     pub slots: u32,
-    /// How many of them to one host.
+    /// Maximum number of concurrent requests to one host.
     pub per_host: u32,
-    /// Hosts that may be called; empty: any, for the tenant `default` alone.
+    /// The hosts that HTTP jobs may contact. If empty, the tenant `default` may contact any host, and other tenants
+    /// none.
     pub allow: Vec<String>,
-    /// Private networks too.
+    /// Whether HTTP jobs may contact private networks.
     pub private_networks: bool,
     /// Directory of secrets.
     pub secrets: Option<PathBuf>,
@@ -270,7 +268,7 @@ impl Default for HttpCallsConfig {
     }
 }
 
-/// API port of a node that is told nothing.
+/// The default port of the API.
 pub const DEFAULT_PORT: u16 = 7070;
 
 impl Default for ServeConfig {
@@ -351,18 +349,19 @@ pub struct Overrides {
     pub accept_data_loss: bool,
     /// `--insecure-no-auth`.
     pub insecure_no_auth: bool,
-    /// The environment variable `PUNCTUAL_PEER_SECRET`; no flag, because everybody on a machine sees those.
+    /// The environment variable `PUNCTUAL_PEER_SECRET`. It has no flag, because other users can see a process's
+    /// arguments.
     pub peer_secrets: Option<PeerSecrets>,
     /// `--log-level`.
     pub log_level: Option<String>,
     /// `--log-format`.
     pub log_format: Option<LogFormat>,
-    /// Overrides the file too, but not the flags.
+    /// The environment, which takes precedence over the file but not over the flags.
     pub environment: Environment,
 }
 
 impl Overrides {
-    /// What is given, by key.
+    /// Returns each overridden key, with the name of the flag or variable that set it.
     fn given(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let all = [
             (self.dev, "dev", "--dev"),
@@ -389,11 +388,11 @@ impl Overrides {
 }
 
 impl ServeConfig {
-    /// Reads `file` (defaults when `None`), lays `flags` over it and checks the whole.
+    /// Reads `file` (or uses the defaults if `None`), applies `flags`, and validates the result.
     ///
     /// # Errors
-    /// [`ConfigError`] with every mistake found: a file that cannot be read, syntax, unknown keys, values out of
-    /// range, and keys that contradict each other.
+    /// [`ConfigError`] with every problem found: an unreadable file, syntax errors, unknown keys, values out of range,
+    /// and keys that contradict each other.
     pub fn load(file: Option<&Path>, flags: &Overrides) -> Result<Self, ConfigError> {
         Loaded::read(file, flags).map(|loaded| loaded.config)
     }
@@ -468,7 +467,7 @@ impl ServeConfig {
     }
 }
 
-/// Reads a `peer_secret_file`. The error names the file and never quotes it.
+/// Reads a `peer_secret_file`. An error names the file, but never includes its content.
 pub fn read_peer_secret(path: &std::path::Path) -> Result<PeerSecrets, String> {
     PeerSecrets::read_file(path).map_err(|why| format!("{} {why}", path.display()))
 }

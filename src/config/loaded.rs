@@ -1,6 +1,6 @@
-//! A configuration with where each of its values comes from.
+//! Loads a configuration, and records the source of each value.
 //!
-//! Callers: `cli`, for `serve` and `config`. Invariant: a secret is never shown, only that there is one.
+//! Invariant: the output shows whether a secret is set, but never its value.
 
 use std::path::{Path, PathBuf};
 
@@ -14,22 +14,22 @@ const SECRET: &str = "peer_secret";
 
 #[derive(Debug)]
 pub struct Loaded {
-    /// What a node would go by.
+    /// The effective configuration.
     pub config: ServeConfig,
     file: Option<PathBuf>,
     places: Places,
-    /// Keys that do not come from the file. The first entry of a key counts.
+    /// Sources of the keys that do not come from the file. If a key has several entries, the first applies.
     given: Sources,
 }
 
-/// One key as a node would go by it.
+/// The effective value of one configuration key, and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// Section and name, such as `raft.heartbeat`.
     pub key: &'static str,
-    /// As TOML; `None`: it is a secret.
+    /// The value as TOML, or `None` if it is secret.
     pub value: Option<String>,
-    /// Where it comes from: `default`, the file with its line, a flag, or a variable of the environment.
+    /// The source of the value: `default`, a file and line, a flag, or an environment variable.
     pub source: String,
 }
 
@@ -46,10 +46,10 @@ impl Setting {
 }
 
 impl Loaded {
-    /// See [`ServeConfig::load`].
+    /// Loads a configuration like [`ServeConfig::load`], and records the source of each value.
     ///
     /// # Errors
-    /// As that.
+    /// As [`ServeConfig::load`].
     pub fn read(file: Option<&Path>, flags: &Overrides) -> Result<Self, ConfigError> {
         let (mut config, places) = match file {
             None => (ServeConfig::default(), Places::new()),
@@ -93,10 +93,10 @@ impl Loaded {
         Ok(loaded)
     }
 
-    /// Fails if there are problems: each with the place of its key.
+    /// Turns `problems` into an error, adding the position of each key in the file.
     ///
     /// # Errors
-    /// All of them.
+    /// If `problems` is not empty.
     pub fn refuse(&self, problems: Vec<Problem>) -> Result<(), ConfigError> {
         if problems.is_empty() {
             return Ok(());
@@ -112,7 +112,7 @@ impl Loaded {
         })
     }
 
-    /// Where the file has a key, unless a flag overrides it.
+    /// Returns the line and column of a key in the file, unless the key is overridden.
     fn place(&self, key: &str) -> Option<(usize, usize)> {
         let of_list = key.split('.').next().filter(|first| *first == PEERS);
         let key = of_list.unwrap_or(key);
@@ -146,7 +146,7 @@ impl Loaded {
         keys.collect()
     }
 
-    /// The same as a file that can be used as it is, but for the secret.
+    /// Renders the effective configuration as a usable TOML file, without the peer secret.
     #[must_use]
     pub fn render(&self) -> String {
         let mut out = String::new();

@@ -1,6 +1,6 @@
-//! Reading a configuration file: text to values, every mistake with its place.
+//! Parses a configuration file, and reports every error with its position.
 //!
-//! Callers: `config`. Invariant: what is not in [`keys`] is refused with the nearest key that is.
+//! Invariant: a key that is not in [`keys`] is rejected, and the error suggests a similar key if there is one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,19 +15,19 @@ use super::{PeerConfig, ServeConfig};
 /// The key of the list of nodes.
 pub(super) const PEERS: &str = "peers";
 
-/// One mistake: where, what, and how to mend it.
+/// One configuration error, with its position and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// Line and column in the file, both from 1; `None` when the mistake has no single place.
     pub place: Option<(usize, usize)>,
     /// The key concerned, such as `raft.heartbeat`; empty for a syntax error.
     pub key: String,
-    /// What is wrong and what would be right.
+    /// A description of the error and its fix.
     pub message: String,
 }
 
 impl Problem {
-    /// About a key, wherever it stands.
+    /// Creates a problem about a key, without a position in the file.
     pub fn of_key(key: &str, message: impl Into<String>) -> Self {
         Self {
             place: None,
@@ -42,7 +42,7 @@ impl Problem {
 pub struct ConfigError {
     /// The file, if one was read.
     pub file: Option<PathBuf>,
-    /// At least one.
+    /// The problems found. Never empty.
     pub problems: Vec<Problem>,
 }
 

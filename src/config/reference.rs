@@ -1,6 +1,4 @@
 //! Generates `config/reference.toml` and `docs/reference/configuration.md` from the definitions of the keys.
-//!
-//! Callers: tests that compare them with the files in the repository, and `punctual serve --print-reference`.
 
 use super::keys::{Key, PEER_KEYS, Scope, keys};
 

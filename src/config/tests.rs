@@ -1,4 +1,4 @@
-//! Tests of the configuration: reading, checking, the samples and the reference.
+//! Tests the parsing and validation of the configuration, the sample files and the generated reference.
 
 use std::path::{Path, PathBuf};
 

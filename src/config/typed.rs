@@ -1,6 +1,6 @@
-//! Values of keys, from TOML and back.
+//! Converts the values of configuration keys from and to TOML.
 //!
-//! Callers: `config::keys`. Invariant: what is written here is read back as the same value.
+//! Invariant: parsing a formatted value gives the same value.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use toml::de::DeValue;
 use super::value;
 use super::{ClockMode, LogFormat};
 
-/// A number, or true or false.
+/// Formats a number or boolean, which needs no quotes.
 #[allow(clippy::unnecessary_wraps, reason = "the form of `Key::get`")]
 pub(super) fn plain(value: impl Display) -> Option<String> {
     Some(value.to_string())
@@ -148,12 +148,12 @@ pub(super) fn hosts(v: &DeValue<'_>) -> Result<Vec<String>, String> {
     hosts_like(v, "")
 }
 
-/// Hosts, of which `*.example.com` names all below one.
+/// Parses a list of host names, in which `*.example.com` matches all subdomains.
 pub(super) fn host_patterns(v: &DeValue<'_>) -> Result<Vec<String>, String> {
     hosts_like(v, "*.")
 }
 
-/// Hosts; each may begin with `prefix`.
+/// Parses a list of host names, each of which may start with `prefix`.
 fn hosts_like(v: &DeValue<'_>, prefix: &str) -> Result<Vec<String>, String> {
     let DeValue::Array(items) = v else {
         return Err(format!("is {}; write a list in brackets", v.type_str()));

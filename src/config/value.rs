@@ -1,6 +1,4 @@
-//! Durations and sizes as people write them in TOML and on the command line.
-//!
-//! Callers: `config` and `cli` (flags). Pure.
+//! Parses and formats durations and sizes, as used in configuration files and flags.
 
 use std::time::Duration;
 
@@ -17,19 +15,19 @@ const SIZE_UNITS: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
 ];
 
-/// Reads `1h30m`, `250ms`, `2d`: whole numbers with a unit each, largest first.
+/// Parses a duration such as `1h30m`, `250ms` or `2d`: whole numbers with units, largest unit first.
 ///
 /// # Errors
-/// A sentence that says what is wrong and shows a right form.
+/// A message that describes the error and shows a valid example.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let read = time::duration::parse(text).map_err(|e| format!("{text:?} is {e}"))?;
     Ok(read.to_duration())
 }
 
-/// Reads `64MiB`, `1GiB`: whole numbers with a unit (`B`, `KiB`, `MiB`, `GiB`, `TiB`, `kB`, `MB`, `GB`).
+/// Parses a size such as `64MiB`: whole numbers with a unit (`B`, `KiB`, `MiB`, `GiB`, `TiB`, `kB`, `MB`, `GB`).
 ///
 /// # Errors
-/// A sentence that says what is wrong and shows a right form.
+/// A message that describes the error and shows a valid example.
 pub fn size(text: &str) -> Result<u64, String> {
     sum_of_units(text, &SIZE_UNITS)
         .map_err(|what| format!("{what}; write a size such as \"64MiB\" or \"1GiB\""))
@@ -71,13 +69,13 @@ fn sum_of_units(text: &str, units: &[(&str, u64)]) -> Result<u64, String> {
     Ok(total)
 }
 
-/// Writes a duration in the form [`duration`] reads, exactly.
+/// Formats a duration so that [`duration`] parses it to the same value.
 #[must_use]
 pub fn show_duration(d: Duration) -> String {
     time::duration::format(d.into())
 }
 
-/// Writes a size in the form [`size`] reads, exactly, in the largest unit that leaves no rest.
+/// Formats a size for [`size`], in the largest binary unit that divides it exactly.
 #[must_use]
 pub fn show_size(bytes: u64) -> String {
     let binary = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];

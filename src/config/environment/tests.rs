@@ -1,4 +1,4 @@
-//! Tests of configuration from variables, the host name and the memory limit.
+//! Tests configuration from environment variables, the host name and the memory limit.
 
 use super::*;
 use crate::{Loaded, Overrides};

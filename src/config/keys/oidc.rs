@@ -1,4 +1,4 @@
-//! The keys of `[oidc]`.
+//! Defines the configuration keys of `[oidc]`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The keys that stand in a section, such as `[raft]`. Callers: [`super::keys`].
+//! Defines the configuration keys that belong to a section, such as `[raft]`.
 
 use std::path::PathBuf;
 
