@@ -1,7 +1,7 @@
-//! What people can do: the table.
+//! Defines the actions that the console offers, such as pausing a schedule.
 //!
-//! Each row is a call of the API with the fields that its form has. Path, rights, and what the call does come from the API's own
-//! table of calls. Callers: buttons, and [`crate::form`].
+//! Each action names an API endpoint and the fields of its form. The path, required permissions and description come
+//! from the API's route table.
 
 mod batch;
 mod channel;
@@ -11,59 +11,57 @@ mod schedule;
 use self::schedule::{NEW_SCHEDULE, SCHEDULE};
 use crate::show::encoded;
 
-/// Something to do.
+/// An action that a user can start with a button and confirm in a form.
 pub(crate) struct Action {
-    /// The call, by its id in the API's table.
+    /// The id of the API route that performs the action.
     pub(crate) call: &'static str,
-    /// On the button.
+    /// The button's label.
     pub(crate) verb: &'static str,
-    /// What is said when it is done.
+    /// The message shown after the action succeeds.
     pub(crate) done: &'static str,
-    /// It ends something that does not come back.
+    /// Whether the action is destructive and cannot be undone.
     pub(crate) is_grave: bool,
-    /// What the form begins with.
     pub(crate) source: Source,
-    /// A dry run comes first.
+    /// Whether the form previews the result with a dry run first.
     pub(crate) is_tried: bool,
     pub(crate) fields: &'static [Field],
     pub(crate) then: Then,
 }
 
-/// What a form begins with.
+/// The source of a form's initial values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// Empty fields.
     Nothing,
-    /// The object as it is, by the call that reads it. Only what was changed is sent.
+    /// The current object, read from the route with this id. Only changed fields are sent.
     Present(&'static str),
-    /// An earlier definition of a schedule, which takes the place of the present one.
+    /// An earlier definition of a schedule, which will replace the current one.
     Generation,
 }
 
-/// Where it leads.
+/// The page to show after an action succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Then {
-    /// Where the visitor came from.
+    /// The page that the user came from.
     Back,
-    /// To the execution that the answer names.
+    /// The execution that the response names.
     Execution,
-    /// To the batch that the response names.
+    /// The batch that the response names.
     Batch,
-    /// To the schedule that the answer names.
+    /// The schedule that the response names.
     Schedule,
-    /// To the operation that the answer names.
+    /// The operation that the response names.
     Operation,
-    /// To the plan that the answer names.
+    /// The plan that the response names.
     Plan,
-    /// Back if the test message was delivered, and otherwise to its execution, which shows why not.
+    /// The previous page if the test message was delivered. Otherwise the message's execution, which shows the error.
     TestResult,
-    /// To a list of the tenant: the object is gone.
+    /// The tenant's list with this name, for actions that delete their object.
     List(&'static str),
 }
 
-/// A field of a form.
 pub(crate) struct Field {
-    /// Where its value goes: a JSON pointer into the body, or the name of a parameter of the address.
+    /// Where the value goes in the API request: a JSON pointer into the body, or the name of a query parameter.
     pub(crate) place: &'static str,
     pub(crate) label: &'static str,
     pub(crate) hint: &'static str,
@@ -78,7 +76,7 @@ impl Field {
     }
 }
 
-/// What a field holds.
+/// The type of value that a form field accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
@@ -496,12 +494,11 @@ const ACTIONS: &[Action] = &[
 ];
 
 impl Action {
-    /// By its call.
+    /// Finds an action by its route id.
     pub(crate) fn named(call: &str) -> Option<&'static Self> {
         Self::all().find(|action| action.call == call)
     }
 
-    /// All of them.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         ACTIONS
             .iter()
@@ -511,7 +508,7 @@ impl Action {
     }
 }
 
-/// The page that asks for what the action needs, for the objects that `named` names. `back`: the page that the visitor is on.
+/// The URL of an action's form. `named` identifies the target object, and `back` is the page to return to.
 pub(crate) fn address(action: &Action, named: &[(&str, &str)], back: &str) -> String {
     let back = [("back", back)];
     let named = named.iter().chain(&back);

@@ -1,12 +1,10 @@
-//! How to ask for what a page shows from a shell.
-//!
-//! Callers: [`crate::visitor`] notes each read; the foot of every page lists them.
+//! Builds the `punctual` and `curl` commands that fetch the same data as a page. Every page lists them in its footer.
 
 use std::collections::BTreeMap;
 
 use crate::show::encoded;
 
-/// Calls by their ids in the API's table, with the words of the command line that makes them.
+/// Maps API route ids to the equivalent `punctual` subcommands.
 const COMMANDS: &[(&str, &str)] = &[
     ("getOverview", "status"),
     ("getCluster", "cluster status"),
@@ -41,8 +39,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("listWorkers", "worker list"),
 ];
 
-/// The lines for a read: with `punctual` where it has a command, and with `curl`. `parts` are the names in its path; `address`
-/// is percent-encoded.
+/// The shell commands for one API read: `punctual` if it has a matching subcommand, and `curl`. `parts` are the path
+/// parameters, and `address` is the percent-encoded URL.
 pub(crate) fn lines(
     call: &str,
     parts: &BTreeMap<&str, String>,

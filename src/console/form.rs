@@ -1,7 +1,7 @@
-//! Forms: what a page asks before it does something, and the call that comes of it.
+//! Renders the form of an action, and submits it as an API request.
 //!
-//! A form is a call of the API in another encoding: its inputs are named by where their values go, so a refusal of the API finds
-//! its input. Callers: [`crate::answer`] for what is posted, [`crate::pages`] for the page of an action.
+//! Each input is named after its JSON pointer or query parameter in that request, so the API's errors can be shown next
+//! to the right input.
 
 mod next;
 mod request;
@@ -21,18 +21,18 @@ use punctual_validate::query::parse_query;
 use punctual_wire::v1::{Operation, Schedule};
 use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
 
-/// Names that a form has beside its fields.
+/// Names of the control inputs that a form has besides its fields.
 const REVISION: &str = "if-match";
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
-/// Before the name of a field: what it held when the page was drawn.
+/// The name prefix of the hidden input that holds a field's stored value as of when the form was rendered.
 const BEFORE: &str = "before:";
-/// In front of a place, in the address: the number that the input holds at first.
+/// The name prefix of a query parameter that suggests an initial value for a number field.
 const OFFERED: &str = "offered:";
-/// Pages of definitions that are looked through for an earlier one.
+/// The page size for searching a schedule's earlier definitions.
 const GENERATIONS: &str = "100";
 
-/// What a browser sends of a form.
+/// The names and values of a submitted form.
 pub(crate) struct Fields(Vec<(String, String)>);
 
 impl Fields {
@@ -61,13 +61,13 @@ impl Field {
     }
 }
 
-/// An input as it is drawn.
+/// A form field with the values needed to render it.
 struct Input {
     field: &'static Field,
     value: String,
-    /// What it held when the form was drawn, or holds now.
+    /// The field's value in the stored object.
     before: String,
-    /// Show what it holds now: that is something else than both knew.
+    /// Whether to show the stored value, because it differs from the input's value.
     is_news: bool,
     error: String,
 }
@@ -86,7 +86,7 @@ impl Input {
     }
 }
 
-/// What a dry run said: of a schedule its next times, of an operation how much it is about.
+/// The result of a dry run: a schedule's next times, or the items that a bulk operation would affect.
 #[derive(Default)]
 struct Tried {
     upcoming: Vec<NextOccurrence>,
@@ -124,7 +124,7 @@ struct Form<'a> {
     action: &'static Action,
     verb: &'static str,
     about: &'static str,
-    /// What it is done to.
+    /// The name of the object that the action applies to.
     object: &'a str,
     back: &'a str,
     given: Vec<(&'a str, &'a str)>,
@@ -136,7 +136,7 @@ struct Form<'a> {
 }
 
 impl Form<'_> {
-    /// It makes or changes something that stays as the fields say.
+    /// Whether the form has previewed a schedule, which confirming will save.
     fn saves(&self) -> bool {
         let is_known = |tried: &Tried| tried.operation.is_none();
         self.action.is_tried && self.tried.as_ref().is_some_and(is_known)
@@ -146,7 +146,7 @@ impl Form<'_> {
         self.inputs.iter().any(|input| !input.error.is_empty())
     }
 
-    /// What is wrong with the call, but with none of its fields.
+    /// The errors that belong to none of the form's fields.
     fn elsewhere(&self) -> Vec<&FieldError> {
         let errors = self.problem.iter().flat_map(|problem| &problem.errors);
         errors
@@ -159,12 +159,12 @@ impl Form<'_> {
     }
 }
 
-/// An action on something, as its address says.
+/// The action and target object that a URL names.
 struct Doing<'a> {
     visitor: &'a Visitor,
     action: &'static Action,
     target: Target,
-    /// The object as it is, and what the form begins with.
+    /// The object's current state. `begin` holds the form's initial values.
     present: Json,
     begin: Json,
 }
@@ -210,7 +210,7 @@ impl<'a> Doing<'a> {
         }
     }
 
-    /// The name of what it is done to.
+    /// The name of the object that the action applies to.
     fn object(&self) -> &str {
         let names = [
             "execution",
@@ -235,7 +235,7 @@ impl<'a> Doing<'a> {
         named.next().unwrap_or_default()
     }
 
-    /// Values that the address has already, by their places in the body.
+    /// The body values that the URL presets, by JSON pointer.
     fn given(&self) -> Vec<(&'a str, &'a str)> {
         let query: &'a [(String, String)] = &self.visitor.query;
         let given = query.iter().filter(|(name, _)| name.starts_with('/'));
@@ -251,7 +251,7 @@ impl<'a> Doing<'a> {
             .unwrap_or("/")
     }
 
-    /// The inputs of a form that is drawn for the first time, or again with what was `sent`.
+    /// Builds the form's inputs. `sent` has the submitted values if the form is being shown again.
     fn inputs(&self, sent: Option<&Fields>, problem: Option<&Problem>) -> Vec<Input> {
         let input = |field: &'static Field| {
             let now = field.text_of(&self.present);
@@ -264,7 +264,7 @@ impl<'a> Doing<'a> {
             let before = sent
                 .and_then(|sent| sent.get(&format!("{BEFORE}{}", field.place)))
                 .map(plain);
-            // Who did not touch it gets what it holds now.
+            // A field that the user did not change shows the currently stored value.
             let value = match (typed, before) {
                 (Some(typed), Some(before)) if typed == before => now.clone(),
                 (Some(typed), _) => typed,
@@ -321,16 +321,16 @@ impl<'a> Doing<'a> {
     }
 }
 
-/// Browsers end lines as HTTP does.
+/// Trims submitted text, and converts the browser's CR LF line endings.
 fn plain(text: &str) -> String {
     text.replace("\r\n", "\n").trim().to_owned()
 }
 
-/// The definition of a schedule that the address asks for.
+/// Reads the earlier schedule definition that the parameter `generation` names.
 async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
     let wanted = visitor.param("generation");
     let path = format!("{schedule}/generations");
-    // As raw JSON, so that every field of the definition is restored.
+    // Read raw JSON, so that every field of the definition is restored.
     let page: Page<Json> = visitor
         .get(&path, &[("view", "full"), ("page_size", GENERATIONS)])
         .await?;
@@ -343,14 +343,14 @@ async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
         .ok_or_else(|| Refused::new(404, "Version not found", "That version is no longer kept."))
 }
 
-/// The page of an action.
+/// Renders an action's form.
 pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let doing = Doing::new(visitor).await?;
     let f = Frame::new(visitor, "", doing.verb()).await.every(0);
     doing.draw(&f, None, Ok(None))
 }
 
-/// Does what a form asks for.
+/// Handles a submitted form.
 pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
@@ -368,6 +368,6 @@ pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
         Err(problem) => Err(problem),
     };
     let f = Frame::new(visitor, "", doing.verb()).await.every(0);
-    // What was sent stays in the form.
+    // Show the form again with the submitted values.
     doing.draw(&f, Some(&sent), told)
 }

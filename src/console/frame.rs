@@ -1,4 +1,4 @@
-//! What every page has around it.
+//! Provides the layout that all pages share, with formatting helpers and action buttons for templates.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,33 +15,33 @@ use crate::report::Report;
 use crate::show::{self, Escaped, Mark, Time, encoded};
 use crate::visitor::Visitor;
 
-/// What every page has around it, and how it shows things.
+/// The data for a page's header, menu and footer, with formatting helpers for its template.
 pub(crate) struct Frame {
     pub(crate) title: String,
-    /// The entry of the menu that it belongs to.
+    /// The title of the menu entry that the page belongs to.
     pub(crate) place: &'static str,
     /// The selected tenant; empty for all tenants.
     pub(crate) tenant: String,
     pub(crate) tenants: Tenants,
-    /// The filters in the address, as a query that another tenant's list can use.
+    /// The current URL's filters, as a query string for links to other tenants' lists.
     pub(crate) filters: String,
     pub(crate) cluster: String,
     pub(crate) version: &'static str,
-    /// Who looks; `None`: nobody was asked.
+    /// The signed-in user's name, or `None` without a token.
     pub(crate) who: Option<String>,
-    /// The page has a menu.
+    /// Whether the page has a menu.
     pub(crate) is_whole: bool,
     pub(crate) has_no_leader: bool,
-    /// What was done just now.
+    /// The success message of the action that led to this page.
     pub(crate) done: Option<&'static str>,
-    /// Seconds after which the page asks for news; 0: never.
+    /// The page's refresh interval in seconds. 0 disables refreshing.
     pub(crate) every: u32,
     now: Timestamp,
     commands: Arc<Mutex<String>>,
 }
 
 impl Frame {
-    /// Around a page of `place`.
+    /// The full layout for a page under the menu entry `place`.
     pub(crate) async fn new(
         visitor: &Visitor,
         place: &'static str,
@@ -70,7 +70,7 @@ impl Frame {
         }
     }
 
-    /// Around a page for somebody who may be nobody yet.
+    /// A layout without a menu, for users who may not be signed in.
     pub(crate) fn bare(visitor: &Visitor, title: impl Into<String>) -> Self {
         let mut parts = visitor.path().split('/').skip(1);
         let tenant = (parts.next() == Some("t")).then(|| parts.next()).flatten();
@@ -95,13 +95,13 @@ impl Frame {
         }
     }
 
-    /// News every so many seconds.
+    /// Sets the refresh interval. 0 disables refreshing.
     pub(crate) fn every(mut self, seconds: u32) -> Self {
         self.every = seconds;
         self
     }
 
-    /// A list across tenants costs a read for each tenant, so it does not refresh itself.
+    /// Disables refreshing for a list across tenants, which costs one read per tenant.
     pub(crate) fn for_list(self) -> Self {
         match self.tenant.is_empty() {
             true => self.every(0),
@@ -114,7 +114,7 @@ impl Frame {
         list_address(&self.tenant, list)
     }
 
-    /// The page's reads, as lines for a shell.
+    /// The shell commands that fetch the same data as this page.
     pub(crate) fn commands(&self) -> String {
         self.commands.lock().clone()
     }
@@ -131,7 +131,7 @@ impl Frame {
         format!("/console/console.js?v={:x}", fingerprint(crate::SCRIPT))
     }
 
-    /// An instant, or nothing.
+    /// Formats an optional timestamp.
     pub(crate) fn time(&self, at: &Option<Instant>) -> Maybe<Time> {
         Maybe(at.map(|at| self.at(&at)))
     }
@@ -143,7 +143,7 @@ impl Frame {
         }
     }
 
-    /// Marks the option of a choice that is in force.
+    /// Returns the HTML attribute `selected` if the option `word` is the current `value`.
     pub(crate) fn chosen(&self, word: &str, value: &str) -> &'static str {
         if word == value { " selected" } else { "" }
     }
@@ -197,7 +197,7 @@ impl Frame {
     }
 }
 
-/// FNV-1a: a file that changes gets another address, which browsers have not kept.
+/// The FNV-1a hash of an asset. It goes in the asset's URL, so that browsers never use an outdated cached copy.
 const fn fingerprint(text: &str) -> u32 {
     let (bytes, mut hash, mut place) = (text.as_bytes(), 0x811c_9dc5_u32, 0);
     while place < bytes.len() {
@@ -207,7 +207,7 @@ const fn fingerprint(text: &str) -> u32 {
     hash
 }
 
-/// Something that may not be there.
+/// Displays an optional value, or nothing if it is `None`.
 pub(crate) struct Maybe<T>(pub(crate) Option<T>);
 
 impl<T: HtmlSafe> HtmlSafe for Maybe<T> {}
@@ -218,16 +218,16 @@ impl<T: fmt::Display> fmt::Display for Maybe<T> {
     }
 }
 
-/// The way to an action: a link to the page that asks once more. Written only if the visitor may do it.
+/// A link to an action's confirmation form. It renders as nothing if the user may not perform the action.
 pub(crate) struct Button(Option<(String, &'static Action, &'static str)>);
 
 impl Button {
-    /// Under another name.
+    /// Replaces the button's label.
     pub(crate) fn named(self, verb: &'static str) -> Self {
         Self(self.0.map(|(address, action, _)| (address, action, verb)))
     }
 
-    /// Nothing can be done here.
+    /// A button that renders as nothing.
     pub(crate) const fn none() -> Self {
         Self(None)
     }
@@ -255,7 +255,7 @@ impl fmt::Display for Button {
 }
 
 impl Visitor {
-    /// The way to an action on what `named` names.
+    /// A button for the action with the route id `call`, on the object that `named` identifies.
     pub(crate) fn button(&self, call: &str, named: &[(&str, &str)]) -> Button {
         let action = Action::named(call).filter(|_| self.may(call) && !self.has_no_leader());
         let address = |action| actions::address(action, named, &self.address());

@@ -1,12 +1,14 @@
-//! The web console: pages for people, rendered here, without a build of their own.
+//! Implements the web console, where users see what needs attention and act on it. Pages are rendered on the server,
+//! and there is no front-end build.
 //!
-//! Purpose: whoever is on call, or owns a job, sees what needs them and acts. Callers: `node` gives [`Console`] to the API.
-//! Reading order: [`visitor`] (one visit, and the calls that it makes), [`pages`] (what is shown), [`actions`] and [`form`]
-//! (what is done), [`session`] (who it is), [`show`] (how times, numbers and states look).
+//! Read the modules in this order: [`visitor`] (one page request and its API requests), [`pages`], [`actions`] and
+//! [`form`] (changes), [`session`] (signing in), and [`formatting`] (times, numbers and states).
+//!
 //! Invariants:
-//! 1. Pages know the cluster through calls of the API alone, with the rights of whoever looks. There is no second way in.
-//! 2. A `GET` changes nothing, except the identity provider's callback. A form is taken from a page of this node only.
-//! 3. Every page is a bounded number of bounded reads, whatever the cluster holds, and works without its script.
+//! 1. Pages access the cluster only through the API, with the user's permissions.
+//! 2. A `GET` changes nothing, except the identity provider's callback. Forms are accepted only from this node's own
+//!    pages.
+//! 3. Every page makes a limited number of limited reads, however large the cluster is, and works without JavaScript.
 
 mod actions;
 mod commands;
@@ -47,7 +49,7 @@ const SCRIPT: &str = concat!(
     include_str!("assets/execution.js")
 );
 
-/// First parts of the paths that are pages.
+/// The first path segments that belong to the console.
 const PLACES: &[&str] = &[
     "",
     "audit",
@@ -73,11 +75,11 @@ const PLACES: &[&str] = &[
     "workers",
 ];
 
-/// Nothing from elsewhere is loaded, nothing inline runs, and no other page may frame these.
+/// The content security policy: no resources from other origins, no inline scripts, and no framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The pages of one node.
+/// A node's web console.
 #[derive(Debug, Default)]
 pub struct Console {
     recent: Arc<Recent>,
@@ -125,7 +127,7 @@ async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
         .with("cache-control", "private, no-store")
 }
 
-/// The page at the visitor's address; for a refresh, as somebody with the same rights has just seen it.
+/// Renders the requested page. A refresh may get a recently cached copy from a user with the same permissions.
 async fn shown(visitor: &Visitor, recent: &Recent) -> Result<Reply, Refused> {
     let key = visitor.shared_as();
     if let Some(page) = key.as_deref().and_then(|key| recent.get(key)) {
@@ -139,7 +141,7 @@ async fn shown(visitor: &Visitor, recent: &Recent) -> Result<Reply, Refused> {
     Ok(reply)
 }
 
-/// A file that belongs to this version: its address has the version in it.
+/// Serves a static file. It can be cached forever, because its URL contains a hash of its content.
 fn asset(media: &'static str, text: &'static str) -> Reply {
     Reply::raw(200, media, text.as_bytes())
         .with("cache-control", "public, max-age=31536000, immutable")

@@ -1,7 +1,8 @@
-//! The menu and the tenant switch.
+//! Builds the menu and the tenant selector.
 //!
-//! The selected tenant is part of the address: `/t/billing/schedules`, or `?tenant=billing` on pages that belong to no tenant.
-//! Without one, a token that reaches a single tenant sees that tenant, and any other token sees all of its tenants.
+//! The selected tenant is part of the URL: `/t/billing/schedules`, or `?tenant=billing` on pages that belong to no
+//! tenant. Without one, a token that can access a single tenant sees that tenant, and any other token sees all of its
+//! tenants.
 
 use bytes::Bytes;
 use punctual_wire::{Page, Tenant};
@@ -53,7 +54,7 @@ const MENU: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
 ];
-/// Tenants in the switch, and on one page of a list across tenants.
+/// Maximum number of tenants in the selector, and on one page of a list across tenants.
 pub(crate) const TENANTS: &str = "50";
 
 pub(crate) struct Link {
@@ -62,7 +63,7 @@ pub(crate) struct Link {
     pub(crate) is_current: bool,
 }
 
-/// The first tenants that the visitor reaches.
+/// The first page of tenants that the user can access.
 #[derive(Default)]
 pub(crate) struct Tenants {
     pub(crate) names: Vec<String>,
@@ -70,7 +71,7 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
-    /// From this node's own state, so that the menu also works without a leader.
+    /// Lists the tenants with a stale read, so that the menu also works without a leader.
     pub(crate) async fn of(visitor: &Visitor) -> Self {
         if !visitor.may("listTenants") {
             return Self::default();
@@ -84,7 +85,7 @@ impl Tenants {
         }
     }
 
-    /// The tenant to show if the address names `named`. Empty means all tenants.
+    /// The tenant to show, given the tenant `named` in the URL. Empty means all tenants.
     pub(crate) fn select(&self, named: &str) -> String {
         match self.names.as_slice() {
             [only] => only.clone(),
@@ -113,7 +114,8 @@ impl Frame {
         MENU.iter().map(group).collect()
     }
 
-    /// The overview or the current list in each tenant, with its filters. From other pages, the links lead to the tenant's schedules.
+    /// The tenant selector's links. They lead to the same overview or filtered list in each tenant, or from other pages
+    /// to the tenant's schedules.
     pub(crate) fn tenant_links(&self) -> Vec<Link> {
         let mut pages = MENU.iter().flat_map(|(_, pages)| *pages);
         let here = pages.find(|(path, title)| *title == self.place && LISTS.contains(path));

@@ -1,6 +1,6 @@
-//! The pages: which address shows what.
+//! Maps URLs to the console's pages, and provides their shared pagination and error handling.
 //!
-//! Each page is a few reads of the API and a template. Lists have fifty rows and a way to the next ones.
+//! Each page makes a few API reads and renders a template. Lists show fifty rows and a link to the next page.
 
 mod across;
 mod batches;
@@ -33,10 +33,10 @@ use crate::visitor::{Refused, Visitor};
 use crate::{form, session};
 
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
-/// Rows of a list.
+/// The number of rows on a page of a list.
 const ROWS: &str = "50";
 
-/// The page at the visitor's address.
+/// Renders the page for the requested URL.
 pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
     let parts: Vec<String> = visitor.path().split('/').skip(1).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -44,7 +44,7 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["sign-in"] => session::page(visitor).await,
         ["sign-in", "sso"] => session::sso::start(visitor).await,
         ["sign-in", "callback"] => session::sso::callback(visitor).await,
-        // Who has not signed in yet has not been denied anything: the audit log is spared.
+        // Redirect to the sign-in page before any API request, so that the audit log gets no denial.
         _ if !visitor.has_token() && !visitor.may("getOwnToken") => Err(Refused::new(401, "", "")),
         [""] => overview::page(visitor).await,
         ["find"] => find::page(visitor).await,
@@ -98,13 +98,13 @@ fn decoded(part: &str) -> String {
     punctual_validate::query::percent_decode(part).unwrap_or_default()
 }
 
-/// A page as an answer.
+/// Renders a template into an HTML response.
 pub(crate) fn drawn(page: &impl Template) -> Result<Reply, Refused> {
     let text = page.render().map_err(|error| Refused::unwritable(&error))?;
     Ok(Reply::raw(200, HTML, text))
 }
 
-/// The way to another page, after a form or instead of a page.
+/// A 303 redirect to `address`.
 pub(crate) fn see(address: &str) -> Reply {
     Reply::raw(303, HTML, "").with("location", address)
 }
@@ -116,7 +116,7 @@ struct NoPage<'a> {
     problem: &'a Problem,
 }
 
-/// What is shown instead of a page.
+/// Turns a failure into an error page or a redirect.
 pub(crate) async fn refused(visitor: &Visitor, refused: Refused) -> Reply {
     let problem = match refused {
         Refused::See(address) => return see(&address),
@@ -143,9 +143,9 @@ pub(crate) async fn refused(visitor: &Visitor, refused: Refused) -> Reply {
 /// A page of a list.
 struct List<T> {
     items: Vec<T>,
-    /// The page that follows.
+    /// The URL of the next page.
     next: Option<String>,
-    /// Rows were examined, and none fits so far.
+    /// Whether this page has no matches, but the search continues on the next page.
     goes_on: bool,
     is_filtered: bool,
 }
@@ -161,7 +161,7 @@ impl<T> List<T> {
     }
 }
 
-/// Reads a list with the filters that the address of the page has. `fixed` are those of the page itself.
+/// Reads one page of a list. `filters` names the parameters to copy from the page's URL, and `fixed` are always sent.
 async fn list<T: DeserializeOwned>(
     visitor: &Visitor,
     path: &str,
@@ -195,7 +195,7 @@ async fn list<T: DeserializeOwned>(
     })
 }
 
-/// The path of something that belongs to a tenant.
+/// The API path of `rest` below a tenant.
 fn of_tenant(tenant: &str, rest: &str) -> String {
     format!("/v1/tenants/{}/{rest}", encoded(tenant))
 }

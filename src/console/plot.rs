@@ -1,4 +1,4 @@
-//! A chart of a schedule's recent runs: one bar for each, with the duration as its height and the outcome as its colour.
+//! Draws a bar chart of a schedule's recent runs. A bar's height shows the duration, and its colour the outcome.
 
 use std::fmt;
 
@@ -10,9 +10,9 @@ use punctual_wire::{Batch, ExecutionState};
 
 use crate::show::{Mark, encoded, measured};
 
-/// The most runs in a chart.
+/// Maximum number of runs in a chart.
 pub(crate) const RUNS: usize = 50;
-/// A few runs do not stretch to fill the chart.
+/// Minimum number of bar positions, so that a few bars do not stretch to fill the chart.
 const SLOTS_MIN: usize = 20;
 /// Heights in pixels. Widths are percentages, so that text keeps its size on any screen.
 const BASELINE: u64 = 140;
@@ -21,12 +21,12 @@ const TALLEST: u64 = 120;
 struct Run {
     address: String,
     finished_at: Timestamp,
-    /// Of the last attempt, so that retry delays do not count; `None` if no attempt started.
+    /// Duration of the last attempt, which excludes retry delays. `None` if no attempt started.
     duration_ms: Option<u64>,
     state: ExecutionState,
 }
 
-/// Finished runs, oldest first.
+/// A chart of finished runs, oldest first.
 pub(crate) struct Plot(Vec<Run>);
 
 impl Plot {
@@ -44,7 +44,7 @@ impl Plot {
         Self::sorted(executions.iter().filter_map(run).collect())
     }
 
-    /// For runs on every host, each of which lasts until its last host has finished.
+    /// Builds the chart for a schedule that runs on every host. Each run lasts until its last host has finished.
     pub(crate) fn of_batches(batches: &[Batch]) -> Self {
         let run = |it: &Batch| {
             let finished_at = it.ended_at?.0;
@@ -88,7 +88,7 @@ impl Plot {
     }
 }
 
-/// For example `2027-03-01 09:00:00`.
+/// Formats a time like `2027-03-01 09:00:00`.
 fn label(at: Timestamp) -> String {
     let text = at.to_rfc3339();
     text.get(..19).unwrap_or_default().replace('T', " ")
@@ -113,7 +113,7 @@ impl fmt::Display for Plot {
                 "<line x2=\"100%\" y1=\"{y}\" y2=\"{y}\"/><text class=\"axis\" x=\"-8\" y=\"{y}\">{ms}</text>"
             )?;
         }
-        // In hundredths of a percent.
+        // Widths and positions are in hundredths of a percent.
         let slot = 10_000 / width::to_u64(self.0.len().max(SLOTS_MIN));
         let percent = |n: u64| format!("{}.{:02}%", n / 100, n % 100);
         let (mut x, bar) = (

@@ -1,6 +1,4 @@
-//! JSON by pointers: what the inputs of a form are named by.
-//!
-//! Callers: `form`.
+//! Converts between form inputs and JSON. Each input is named by the JSON pointer of its field.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +8,8 @@ use serde::Serialize;
 use crate::actions::{Field, Kind};
 use crate::show;
 
-/// JSON that is put together by pointers. What it is made from keeps its text, long numbers and the order of members included.
+/// A JSON value that can be edited by JSON pointer. Untouched values keep their exact text, including long numbers and
+/// field order.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Node {
@@ -19,7 +18,7 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    /// An object, of which each member is whole; without members if `json` is none.
+    /// Splits an object into its fields without parsing their values. Returns an empty map if `json` is not an object.
     pub(crate) fn opened(json: &Json) -> BTreeMap<String, Self> {
         let members: BTreeMap<String, Json> = serde_json::from_str(json.text()).unwrap_or_default();
         members
@@ -46,7 +45,7 @@ impl Node {
     }
 }
 
-/// What stands at a pointer; nothing at an invalid one.
+/// Returns the value at a JSON pointer, or `None` if it is missing or the pointer is invalid.
 pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
     let mut names = pointer.strip_prefix('/')?.split('/');
     names.try_fold(json.clone(), |found, name| {
@@ -56,7 +55,7 @@ pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
 }
 
 impl Field {
-    /// A value as the input shows it.
+    /// Returns this field's value in `object` as the text for its form input.
     pub(crate) fn text_of(&self, object: &Json) -> String {
         let Some(json) = at(object, self.place).filter(|json| !json.is_null()) else {
             return String::new();
@@ -79,7 +78,7 @@ impl Field {
         }
     }
 
-    /// The value that was typed. What is no number goes as text, and the API says what it wants.
+    /// Converts the entered text to JSON. An invalid number is sent as a string, so that the API reports the error.
     pub(crate) fn value_of(&self, text: &str) -> Result<Json, String> {
         if text.is_empty() {
             return Ok(Json::default());

@@ -1,8 +1,10 @@
-//! Pages that were drawn a moment ago, for browsers that refresh themselves.
+//! Caches recently rendered pages for browsers that refresh automatically, so that hundreds of open copies of a page
+//! cause no more reads than one.
 //!
-//! Purpose: three hundred open pages cost the cluster as many reads as one. Callers: `answer`. Invariants:
-//! 1. A page is shared only among visitors with the same rights, and each one's token is looked up every time.
-//! 2. It is kept for less time than a browser waits before its first refresh, so nobody sees a state older than they saw.
+//! Invariants:
+//! 1. A page is shared only among visitors with the same permissions, and each request's token is still checked.
+//! 2. A page expires sooner than a browser's first refresh, so a refresh never shows older data than the visitor has
+//!    seen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,24 +14,24 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const KEPT: Duration = Duration::from_millis(4_900);
-/// At most 16 MiB in all.
+/// Maximum number of cached pages. Together with `BYTES_MAX`, this limits the cache to 16 MiB.
 const PAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 64 << 10;
 
-/// Time between two refreshes of anybody's, and the longest wait for one's turn.
+/// Minimum time between two refreshes, across all browsers.
 const TURN: Duration = Duration::from_millis(100);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
-    /// By rights and address; each with when its reads began.
+    /// Cached pages by permissions and URL, each with the time at which its reads began.
     pages: Mutex<BTreeMap<String, (Instant, Bytes)>>,
-    /// The latest turn that a browser was given.
+    /// The latest refresh time that was assigned to a browser.
     turn: Mutex<Option<Instant>>,
 }
 
 impl Recent {
-    /// How long a browser is to wait at least before it asks again: beyond fifty open pages they take turns.
+    /// Returns the minimum delay before a browser's next refresh. With more than 50 open pages, refreshes slow down.
     pub(crate) fn next_turn(&self) -> Duration {
         let (mut turn, now) = (self.turn.lock(), Instant::now());
         let ahead = turn.map_or(Duration::ZERO, |turn| turn.saturating_duration_since(now));

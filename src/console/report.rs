@@ -1,4 +1,4 @@
-//! A worker's result, progress or error, with its output and stack trace as text instead of escaped JSON.
+//! Renders a worker's result, progress or error. Output and stack traces appear as text instead of escaped JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ enum Block {
     Json(Json),
 }
 
-/// Blocks, each with a title that may be empty.
+/// A worker's result, progress or error as a list of sections, each with an optional title.
 pub(crate) struct Report(Vec<(&'static str, Block)>);
 
 impl Report {

@@ -1,7 +1,7 @@
-//! Signing in and out.
+//! Signs visitors in and out.
 //!
-//! A session is a derived token, either from the visitor's own token or from single sign-on. It stays in a cookie that scripts and
-//! other sites cannot read.
+//! A session is a derived token, either from the visitor's own token or from single sign-on. It is stored in a cookie
+//! that scripts and other sites cannot read.
 
 pub(crate) mod sso;
 
@@ -18,11 +18,11 @@ use crate::pages::{drawn, see};
 use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Visitor, problem, read};
 
-/// Seconds for which a browser keeps the session; the token ends then, too.
+/// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
 
-/// Name of the cookie. Browsers take the prefix as a promise: sent back to this host only, and never over plain HTTP, except on
-/// the visitor's own machine. Ports share cookies, so the name of the cluster is in it.
+/// Returns the name of the session cookie. With the `__Host-` prefix, browsers send it only to this host, and only over
+/// HTTPS or to localhost. The name includes the cluster, because all ports of a host share cookies.
 fn name_of(cluster: &str) -> String {
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-._".contains(*c);
     let cluster: String = cluster.chars().filter(is_plain).collect();
@@ -54,7 +54,7 @@ fn cookie_named(name: &str, value: &str, seconds: u64) -> String {
 #[template(path = "sign_in.html")]
 struct SignIn<'a> {
     f: &'a Frame,
-    /// Where to go then.
+    /// The URL to redirect to after signing in.
     to: &'a str,
     /// The console's address for single sign-on, if that is configured.
     sso: Option<&'a str>,
@@ -68,7 +68,7 @@ fn wanted(visitor: &Visitor) -> &str {
     visitor.param("to").filter(|to| is_local(to)).unwrap_or("/")
 }
 
-/// The page, or the way on for somebody who is signed in.
+/// Renders the sign-in page, or redirects a visitor who already has access.
 pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let is_in = visitor.has_token()
         && visitor
@@ -103,13 +103,13 @@ fn failed(visitor: &Visitor, to: &str, why: &str) -> Result<Reply, Refused> {
     draw(visitor, to, Some(&format!("Sign-in failed: {why}.")), false)
 }
 
-/// Gives the browser its session. The next page checks that the browser kept it.
+/// Sets the session cookie, and redirects to a page that checks that the browser stored it.
 fn signed_in(visitor: &Visitor, to: &str, secret: &str, seconds: u64) -> Reply {
     see(&format!("/sign-in?kept=1&to={}", encoded(to)))
         .with("set-cookie", cookie(visitor.cluster(), secret, seconds))
 }
 
-/// Takes a token, and gives the browser one that it minted.
+/// Handles the sign-in form: derives a session token from the entered token, and stores it in a cookie.
 pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
     let fields = Fields::of(visitor.body());
     let token = fields.get("token").unwrap_or_default().trim().to_owned();
@@ -122,7 +122,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
             return draw(visitor, wanted(visitor), Some(&problem), false);
         }
     };
-    // Of all rights, only that to see payloads is not passed on unasked.
+    // A derived token inherits all permissions except reading payloads, which must be requested explicitly.
     let own = visitor
         .call_as(
             credential,
@@ -142,7 +142,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
         .await;
     let secret = match read::<NewToken>(&reply) {
         Ok(minted) => minted.secret,
-        // A minted token cannot mint: it is the session itself.
+        // A derived token cannot derive another one, so use it directly as the session token.
         Err(_) if reply.status == 403 => token,
         Err(_) => {
             return draw(
@@ -156,7 +156,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
     Ok(signed_in(visitor, wanted(visitor), &secret, KEPT_SECONDS))
 }
 
-/// Ends the session, and its token with it.
+/// Clears the session cookie and revokes the session's token.
 pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, Refused> {
     if let Some(token) = visitor.try_get::<Token>("/v1/tokens:self", &[]).await
         && token.parent.is_some()

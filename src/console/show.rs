@@ -1,7 +1,7 @@
-//! How times, numbers, states and JSON look.
+//! Formats times, numbers, states and JSON for the templates. Times are shown in UTC; time zone calculations stay in
+//! the planner.
 //!
-//! Callers: templates, through [`crate::frame::Frame`]. Times are UTC; the calendar's own arithmetic stays in the planner.
-//! Invariant: whatever implements `HtmlSafe` here writes text of our own only, or escapes.
+//! Invariant: every `HtmlSafe` type here either escapes its text or writes only text that the console generated.
 
 use std::fmt;
 
@@ -11,14 +11,14 @@ use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp, instant};
 use punctual_wire::{ExecutionState, Instant, Json};
 
-/// What stays as it is in a part of a path and in a value of a query.
+/// The characters to percent-encode in path segments and query values: all except the unreserved ones.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// `text` as part of a path, or as a value of a query.
+/// Percent-encodes `text` for use as a path segment or query value.
 pub(crate) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, PLAIN).to_string()
 }
@@ -29,7 +29,7 @@ pub(crate) fn is_local(address: &str) -> bool {
     address.starts_with('/') && !address.starts_with("//") && address.bytes().all(is_plain)
 }
 
-/// An instant: the time of day, then how far it is away; past a day the date and the time.
+/// Displays a timestamp as the time of day plus a relative time, or as date and time if it is at least a day away.
 pub(crate) struct Time {
     pub(crate) at: Timestamp,
     pub(crate) now: Timestamp,
@@ -61,7 +61,8 @@ impl fmt::Display for Time {
     }
 }
 
-/// A local time as the planner tells it (`2026-12-23T02:30:00+01:00[Europe/Berlin]`), with its weekday and without the rest.
+/// Formats a local time such as `2026-12-23T02:30:00+01:00[Europe/Berlin]` with its weekday, and without offset and
+/// zone.
 pub(crate) fn local(text: &str) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     let end = text.find('[').unwrap_or(text.len());
@@ -86,7 +87,7 @@ pub(crate) fn prose(text: &str) -> String {
         .collect()
 }
 
-/// How far away something is: `in 20 s`, `3 m ago`.
+/// Displays a relative time, such as `in 20 s` or `3 m ago`. The flag is true for the past.
 struct Away(Millis, bool);
 
 impl fmt::Display for Away {
@@ -121,7 +122,7 @@ pub(crate) fn grouped(number: u64) -> String {
     text
 }
 
-/// A state: a mark, its colour and the word, so that none of them says it alone.
+/// Displays a state as a symbol, a colour and a word, so that the meaning never depends on just one of them.
 pub(crate) struct Mark {
     pub(crate) class: &'static str,
     pub(crate) mark: char,
@@ -134,7 +135,7 @@ impl Mark {
         Self { class, mark, word }
     }
 
-    /// Of an execution.
+    /// Returns the badge for an execution state.
     pub(crate) fn of(state: ExecutionState) -> Self {
         let (class, mark) = match state {
             ExecutionState::Waiting => ("off", '○'),
@@ -154,7 +155,7 @@ impl Mark {
         }
     }
 
-    /// Of anything, by its word: of a schedule, a gate, a check, an attempt.
+    /// Returns the badge for any state by its name, such as the state of a schedule, health check or attempt.
     pub(crate) fn named(word: &str) -> Self {
         if let Some(state) = ExecutionState::from_word(word) {
             return Self::of(state);
@@ -191,7 +192,7 @@ impl fmt::Display for Mark {
     }
 }
 
-/// Text inside of markup.
+/// Displays text with HTML escaping.
 pub(crate) struct Escaped<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Escaped<'_> {
@@ -210,7 +211,7 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// JSON on several lines, with numbers and the order of members as they were sent.
+/// Pretty-prints JSON, preserving its numbers and field order.
 pub(crate) fn json(json: &Json) -> String {
     let mut out = String::new();
     let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
@@ -257,7 +258,7 @@ pub(crate) fn json(json: &Json) -> String {
     out
 }
 
-/// From one instant to another, if both are known.
+/// Formats the duration between two times. Returns an empty string if either is unknown.
 pub(crate) fn between(from: Option<Instant>, to: Option<Instant>) -> String {
     let span = from.zip(to).map(|(from, to)| to.0.since(from.0).0);
     span.map(measured).unwrap_or_default()

@@ -1,24 +1,26 @@
-//! Charts, drawn here as SVG with attributes and classes only: the pages' policy allows no inline style.
+//! Draws per-minute bar charts as SVG. They use only attributes and classes, because the content security policy
+//! forbids inline styles.
 //!
-//! Callers: templates. Invariant: only numbers and text of our own are written.
+//! Invariant: the output contains only numbers and text that the console generated.
 
 use std::fmt;
 
 use askama::filters::HtmlSafe;
 
 const SLOTS: usize = 60;
-/// Of a slot, and of the tallest bar, in the units of the picture.
+/// Width of one minute, in SVG units.
 const WIDTH: usize = 10;
 const HEIGHT: f64 = 60.0;
 
-/// The minutes of an hour, each a pale bar with a strong one in front. The scale is logarithmic: one burst would flatten all else.
+/// A chart of one hour, with a pale background bar and a coloured foreground bar for each minute. The scale is
+/// logarithmic, so that one burst does not flatten the other bars.
 pub(crate) struct Bars {
-    /// What the pale and the strong bars say.
+    /// Legend labels of the background and foreground bars.
     pub(crate) names: [&'static str; 2],
-    /// Colour of the strong ones.
+    /// CSS class that colours the foreground bars.
     pub(crate) class: &'static str,
     pub(crate) unit: fn(u64) -> String,
-    /// Oldest first; the last one stands at the right edge.
+    /// The two values for each minute, oldest first. The last minute is drawn at the right edge.
     pub(crate) minutes: Vec<[u64; 2]>,
 }
 

@@ -1,4 +1,4 @@
-//! What pages are made of. Pages themselves are asked of a real node (`tests/console.rs`) and looked at in a browser
+//! Tests the building blocks of pages. Whole pages are tested against a real node (`tests/console.rs`) and in a browser
 //! (`scripts/check-console`).
 
 use punctual_api::routes::Routes;
@@ -117,7 +117,7 @@ fn every_action_is_a_call_with_fields_that_the_contract_has() {
             let mut schema = resolve(&content.values().next().unwrap()["schema"]);
             for name in pointer.split('/') {
                 let mut next = schema["properties"][name].clone();
-                // What may be null is one of two.
+                // A nullable field's schema is a union with `null`; use the other alternative.
                 for form in ["oneOf", "anyOf"] {
                     let forms = next[form].as_array().cloned().unwrap_or_default();
                     next = forms
@@ -129,7 +129,7 @@ fn every_action_is_a_call_with_fields_that_the_contract_has() {
                 schema = resolve(&next);
             }
             if field.place == "/each" {
-                // A plain string in the contract, so that it can gain values.
+                // OpenAPI declares this field as a plain string, so that values can be added.
                 assert!(schema["description"].to_string().contains("`host`"), "{at}");
             } else if let Kind::Choice(words) = field.kind {
                 assert_eq!(schema["enum"], serde_json::json!(words), "{at}");

@@ -1,4 +1,4 @@
-//! One visit: who looks at which page, and the calls of the API that it takes.
+//! Holds the context of one console request, and makes API requests with the visitor's credentials.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use punctual_validate::problem::Code;
 use punctual_validate::query::parse_query;
 use punctual_wire::Problem;
 
-/// Why there is no page.
+/// The reason why the requested page is not rendered: an error or a redirect.
 pub(crate) enum Refused {
-    /// A call of the API was refused.
+    /// An error to display, usually from a rejected API request.
     Problem(Box<Problem>),
-    /// Another page answers.
+    /// A redirect to this URL.
     See(String),
 }
 
@@ -48,20 +48,20 @@ impl Refused {
         )
     }
 
-    /// A form that no page of this node can have sent.
+    /// Creates the error for a form that was not submitted from this node's console.
     pub(crate) fn other_page() -> Self {
         let detail =
             "Forms are accepted only from this node's console. Open the console and try again.";
         Self::new(403, "This request did not come from the console", detail)
     }
 
-    /// The template does not write.
+    /// Creates the error for a page that failed to render.
     pub(crate) fn unwritable(error: &dyn fmt::Display) -> Self {
         Self::new(500, "The page could not be rendered", error.to_string())
     }
 }
 
-/// What a page of the console is made from.
+/// The context of one console request: its parameters, the user's credential and access to the API.
 pub(crate) struct Visitor {
     api: Arc<Api>,
     visit: Visit,
@@ -69,9 +69,9 @@ pub(crate) struct Visitor {
     pub(crate) query: Vec<(String, String)>,
     credential: Credential,
     has_no_leader: AtomicBool,
-    /// What this node knows is good enough from now on.
+    /// Whether further reads for this page may use the node's local state without contacting the leader.
     is_content: AtomicBool,
-    /// The reads so far, as lines for a shell.
+    /// The API reads made so far, as equivalent shell commands.
     pub(crate) commands: Arc<Mutex<String>>,
 }
 
@@ -93,7 +93,7 @@ impl Visitor {
         }
     }
 
-    /// For signing in, which happens before the visitor can make requests.
+    /// Gives direct access to the API for signing in, before the visitor has a credential.
     pub(crate) fn api(&self) -> &Api {
         &self.api
     }
@@ -112,7 +112,7 @@ impl Visitor {
         &self.visit.request.path
     }
 
-    /// The address, for a way back; without what only this view of it says.
+    /// Returns the page's URL for use in a back link, without the one-time parameters `done` and `back`.
     pub(crate) fn address(&self) -> String {
         let kept = self
             .query
@@ -144,14 +144,15 @@ impl Visitor {
         }
     }
 
-    /// Whether a script asks for the newest state of a page that is shown already. It takes nothing of what is around the page.
+    /// Whether this request is an automatic refresh of an open page, which needs only the main content.
     pub(crate) const fn is_refresh(&self) -> bool {
         self.visit.is_refresh
     }
 
-    /// The name under which others may get the same page; `None`: it is for this visitor alone, as forms are.
+    /// Returns the key under which the page is cached for other visitors, or `None` if it must not be shared, as for
+    /// forms.
     pub(crate) fn shared_as(&self) -> Option<String> {
-        // An empty part of a log is out of date as soon as the job prints again.
+        // Job logs are not cached, because they are out of date as soon as the job prints again.
         if !self.is_refresh() || self.path().starts_with("/do/") || self.path().ends_with("/log") {
             return None;
         }
@@ -163,12 +164,11 @@ impl Visitor {
         ))
     }
 
-    /// What was posted.
     pub(crate) fn body(&self) -> &[u8] {
         &self.visit.request.body
     }
 
-    /// A random name of this visit.
+    /// Returns the random id of this request.
     pub(crate) fn name(&self) -> &str {
         &self.visit.request.request_id
     }
@@ -178,32 +178,31 @@ impl Visitor {
         self.visit.request.began
     }
 
-    /// The name of the cluster.
     pub(crate) fn cluster(&self) -> &str {
         &self.api.config.cluster
     }
 
-    /// The version of the program.
     pub(crate) fn version(&self) -> &'static str {
         self.api.config.version
     }
 
-    /// Whether the visitor brought a token.
+    /// Whether the request includes a token.
     pub(crate) fn has_token(&self) -> bool {
         matches!(self.credential, Credential::Token(_))
     }
 
-    /// Whether a page of this node sent the form. Browsers say where a form comes from, and the server refuses other places.
+    /// Whether the form was submitted from this node's console. The presence of `Origin` is enough, because the server
+    /// has already rejected other origins.
     pub(crate) fn is_from_here(&self) -> bool {
         self.visit.has_origin
     }
 
-    /// A call found no leader: what is shown is what this node knows.
+    /// Whether an API request found no leader, so that the page shows this node's possibly stale state.
     pub(crate) fn has_no_leader(&self) -> bool {
         self.has_no_leader.load(Ordering::Relaxed)
     }
 
-    /// A parameter of the address that is not empty.
+    /// Returns the value of a query parameter, unless it is missing or empty.
     pub(crate) fn param(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(n, _)| n == name);
         found
@@ -211,12 +210,12 @@ impl Visitor {
             .filter(|value| !value.is_empty())
     }
 
-    /// Whether the visitor may make a call, by its id in the table of calls.
+    /// Whether the visitor may use the API route with this id.
     pub(crate) fn may(&self, call: &str) -> bool {
         self.api.may(self.credential, call)
     }
 
-    /// Method, path and summary of a call, by its id in the table of calls. `{names}` in the path come from `named`.
+    /// Looks up the API route with this id, and fills in its path parameters from `named`.
     pub(crate) fn call_of(
         &self,
         id: &str,
@@ -242,7 +241,8 @@ impl Visitor {
         })
     }
 
-    /// Reads. Whoever opens a page sees every write before it; while there is no leader, what this node knows.
+    /// Makes a `GET` request to the API. The result includes all writes from before the page was requested. If there is
+    /// no leader, it falls back to this node's local state.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -280,7 +280,7 @@ impl Visitor {
                 }
             }
             read => {
-                // This node has caught up, and stays so for the rest of the page.
+                // This node has now caught up with the leader, so the page's remaining reads can be local.
                 if is_read && read.is_ok() {
                     self.is_content.store(true, Ordering::Relaxed);
                 }
@@ -289,7 +289,7 @@ impl Visitor {
         }
     }
 
-    /// As [`Visitor::get`], for a part of the page that may be missing: the rest is shown without it.
+    /// Like [`Visitor::get`], but returns `None` on an error. Use it for optional parts of a page.
     pub(crate) async fn try_get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -298,7 +298,7 @@ impl Visitor {
         self.get(path, query).await.ok()
     }
 
-    /// Makes a call as the visitor.
+    /// Makes an API request with the visitor's credential.
     pub(crate) async fn call(
         &self,
         method: &str,
@@ -310,7 +310,7 @@ impl Visitor {
             .await
     }
 
-    /// Makes a call with another credential.
+    /// Makes an API request with another credential.
     pub(crate) async fn call_as(
         &self,
         credential: Credential,
@@ -342,24 +342,24 @@ fn query_text(query: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// Whether a call was refused because nobody leads with a majority behind it.
+/// Whether this error code means that the cluster has no leader or no quorum.
 pub(crate) fn is_leaderless(code: &str) -> bool {
     [Code::NoLeader, Code::NoQuorum]
         .iter()
         .any(|known| known.as_str() == code)
 }
 
-/// A call that an action makes.
+/// The API endpoint that a console action uses.
 pub(crate) struct Target {
     pub(crate) method: &'static str,
     pub(crate) path: String,
-    /// What it does, in the words of the contract.
+    /// The endpoint's summary from the OpenAPI document.
     pub(crate) about: &'static str,
     pub(crate) is_keyed: bool,
     pub(crate) is_conditional: bool,
 }
 
-/// The value of a good answer.
+/// Parses the body of a successful response, or returns the response's error.
 pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Refused> {
     if reply.status >= 300 {
         return Err(Refused::Problem(Box::new(problem(reply))));
@@ -367,7 +367,7 @@ pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Refused> {
     serde_json::from_slice(&reply.body).map_err(|error| Refused::unwritable(&error))
 }
 
-/// The problem of a bad answer.
+/// Parses the body of an error response.
 pub(crate) fn problem(reply: &Reply) -> Problem {
     let read = serde_json::from_slice(&reply.body);
     read.unwrap_or_else(|_| Problem {

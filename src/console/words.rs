@@ -1,4 +1,4 @@
-//! Plain English for the API's identifiers: reasons, policies, actions and health checks.
+//! Translates the API's identifiers for reasons, policies, actions and health checks into plain English.
 
 use punctual_wire::RunIf;
 
@@ -106,7 +106,7 @@ pub(crate) fn check(id: &str) -> String {
     )
 }
 
-/// The name of a value that a form takes from its address.
+/// Returns the label for a form value that is preset by a URL parameter.
 pub(crate) fn preset(pointer: &str) -> String {
     let name = pointer.rsplit('/').next().unwrap_or_default();
     phrase(name, &[("group", "error group"), ("due_to", "due before")])

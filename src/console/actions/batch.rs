@@ -1,4 +1,4 @@
-//! The actions on batches and hosts.
+//! Defines the console's actions on batches and hosts.
 
 use super::{Action, CANCEL_MODE, REASON, Then, action};
 

@@ -1,4 +1,4 @@
-//! The rows of the table for channels.
+//! Defines the console's actions on notification channels.
 
 use super::{Action, REASON, Then, action};
 

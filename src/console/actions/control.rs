@@ -1,4 +1,5 @@
-//! The rows of the table for plans and resources. Hash and action come with the button, so what is confirmed is what was shown.
+//! Defines the console's actions on plans and managed resources. The button's URL contains the plan hash or action, so
+//! the user confirms exactly what the page showed.
 
 use super::{Action, REASON, Then, action};
 

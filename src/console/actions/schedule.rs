@@ -1,8 +1,8 @@
-//! The fields of the schedule form, in groups.
+//! Defines the fields of the schedule form, in groups.
 
 use super::{ATTEMPTS, Field, Kind, LABELS, PAYLOAD, PRIORITY, QUEUE, REASON, field};
 
-/// An existing schedule cannot be renamed.
+/// The fields for editing a schedule: all except the name, which cannot be changed.
 pub(super) const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
 
 const fn text(place: &'static str, label: &'static str, hint: &'static str) -> Field {

@@ -1,4 +1,4 @@
-//! Where a form leads when its call has succeeded.
+//! Chooses the page to redirect to after a form has succeeded.
 
 use punctual_api::reply::Reply;
 use serde::Deserialize;

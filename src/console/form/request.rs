@@ -18,7 +18,7 @@ const DRY_RUNS: usize = 5;
 struct Request {
     body: BTreeMap<String, Node>,
     query: Vec<(&'static str, String)>,
-    /// Fields that could not be read. They are not in the body.
+    /// Errors for the fields that could not be parsed. Those fields are not in the body.
     errors: Vec<FieldError>,
 }
 
@@ -72,7 +72,7 @@ impl Doing<'_> {
                 _ => sent.get(&format!("{BEFORE}{}", field.place)).map(plain),
             };
             if without.iter().any(|other| other.place == field.place) {
-                // Without some rule, a new schedule's time zone would not be checked.
+                // Use a placeholder rule, because the API does not check the time zone without one.
                 if field.is_rule() && self.target.method == "POST" {
                     body.set(
                         "/rule/cron",
@@ -98,7 +98,7 @@ impl Doing<'_> {
         if removed.contains(&"/after_schedules") {
             removed.extend(["/run_if", "/parents_within", "/include_upstream"]);
         }
-        // Inner fields first, or they would bring back an object that was removed.
+        // Remove inner fields first. Otherwise they would recreate a removed parent object.
         removed.sort_unstable_by(|a, b| b.cmp(a));
         for place in removed {
             body.set(place, Json::default());
@@ -112,7 +112,7 @@ impl Doing<'_> {
     /// The part of the object that clearing a field removes. An HTTP job needs its URL, and notifications need a recipient.
     fn cleared(&self, place: &'static str, sent: &Fields) -> &'static str {
         let is_set = |place| !sent.get(place).unwrap_or_default().trim().is_empty();
-        // The form does not show a worker as a recipient, and the basic view hides the URL.
+        // There may be a hidden recipient: the form does not show worker recipients, and the basic view hides the URL.
         let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
         let may_have_other = has("/notify/kind") || has("/view");
         let has_rule = self
@@ -131,13 +131,14 @@ impl Doing<'_> {
         }
     }
 
-    /// The body before the form's fields are applied: the object that a PUT replaces, and the values in the address.
+    /// The body before the form's fields are applied: the object that a `PUT` replaces, and the values preset in the
+    /// URL.
     fn preset_body(&self) -> Node {
         let mut members = match self.target.method {
             "PUT" => Node::opened(&self.begin),
             _ => BTreeMap::new(),
         };
-        // The condition is in a header, and says what the visitor saw.
+        // The `If-Match` header carries the revision that the user saw instead.
         members.remove("revision");
         let mut body = Node::Object(members);
         for (place, text) in self.given() {
@@ -153,7 +154,7 @@ impl Doing<'_> {
 
     fn value(&self, field: &Field, text: &str) -> Result<Json, String> {
         let value = field.value_of(text)?;
-        // A payload is replaced as a whole by a query parameter.
+        // The payload needs no merge patch, because the parameter `payload=replace` replaces it completely.
         match self.target.method == "PATCH" && field.place != "/payload" {
             true => replacement(&at(&self.present, field.place).unwrap_or_default(), &value),
             false => Ok(value),
@@ -201,7 +202,7 @@ impl Doing<'_> {
                 return Ok(reply);
             }
             let problem = problem(&reply);
-            // A second click: the first one is under way, and its answer is this one's.
+            // After a double click, the first request is still in progress. Wait and retry to get its response.
             match pauses
                 .next()
                 .filter(|_| problem.code == "idempotency_in_progress")

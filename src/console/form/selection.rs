@@ -17,12 +17,12 @@ use crate::pages::drawn;
 use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Visitor, problem};
 
-/// The most rows that a list across tenants has.
+/// Maximum number of selected executions, which equals the most rows in a list across tenants.
 const ROWS_MAX: usize = 500;
 const CONCURRENT_REQUESTS: usize = 16;
 
 struct Step {
-    /// Its name in the form.
+    /// The step's name in the form.
     name: &'static str,
     call: &'static str,
     planned: &'static str,
@@ -61,7 +61,7 @@ struct Row {
 }
 
 impl Row {
-    /// Reads `tenant/id`.
+    /// Parses `tenant/id`.
     fn of(text: &str) -> Self {
         let (tenant, id) = text.split_once('/').unwrap_or_default();
         Self {
@@ -88,7 +88,7 @@ impl Row {
             )
         };
         let target = visitor.call_of(call, part).ok_or_else(String::new)?;
-        // A key is scoped to its path, so one key serves all executions.
+        // An idempotency key is scoped to its path, so all executions can use the same key.
         let key = key.filter(|_| target.is_keyed);
         let headers = Vec::from_iter(key.map(|key| ("idempotency-key", key.to_owned())));
         let reply = visitor.call(target.method, (&target.path, &[]), &headers, body);
@@ -105,7 +105,7 @@ struct Page<'a> {
     f: &'a Frame,
     verb: &'a str,
     rows: Vec<Row>,
-    /// The rows that have a step.
+    /// The number of rows that have a step.
     count: usize,
     is_done: bool,
     key: &'a str,
@@ -203,7 +203,7 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> Row {
     row
 }
 
-/// Does `step/tenant/id`.
+/// Performs the step that `item` names, in the form `step/tenant/id`.
 async fn carry_out(visitor: &Visitor, item: &str, sent: &Fields) -> Row {
     let (name, item) = item.split_once('/').unwrap_or_default();
     let mut row = Row::of(item);

@@ -1,7 +1,7 @@
-//! Lists that show one tenant, or the first rows of each tenant.
+//! Reads lists that show either one tenant, or the first rows of every tenant.
 //!
-//! The API lists one tenant at a time. A page across tenants reads one page of tenants and one short page from each, so that a
-//! busy tenant does not hide the others.
+//! The API lists one tenant at a time. A page across tenants reads one page of tenants and one short page from each, so
+//! that a busy tenant does not hide the others.
 
 use punctual_wire::{Page, Tenant};
 use serde::de::DeserializeOwned;
@@ -12,7 +12,7 @@ use crate::navigation::{Link, TENANTS, list_address};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
-/// Rows that the tenants on one page share, and the range of each tenant's share.
+/// The number of rows divided among the tenants on one page. `SHARE` is the minimum and maximum per tenant.
 const SHARED: usize = 100;
 const SHARE: (usize, usize) = (10, 50);
 
@@ -20,11 +20,12 @@ const SHARE: (usize, usize) = (10, 50);
 pub(super) struct Part<T> {
     pub(super) tenant: String,
     pub(super) items: Vec<T>,
-    /// The tenant's own list, if it has more rows or was not searched to the end.
+    /// The URL of the tenant's own list, if it may have more rows.
     pub(super) more: Option<String>,
 }
 
-/// `tenant` alone or, if it is empty, the page of tenants that the address asks for, with the address of the next page.
+/// The tenants to show, and the URL of their next page. That is just `tenant` or, if it is empty, the requested page of
+/// all tenants.
 pub(super) async fn tenants(
     visitor: &Visitor,
     tenant: &str,
@@ -40,7 +41,7 @@ pub(super) async fn tenants(
     Ok((names.collect(), next))
 }
 
-/// In the view of all tenants, a link to the form of `call` for each tenant.
+/// When all tenants are shown, returns one link per tenant to the form of the action `call`.
 pub(super) fn in_each_tenant(visitor: &Visitor, f: &Frame, call: &str) -> Vec<Link> {
     if !f.tenant.is_empty() || !visitor.may(call) {
         return Vec::new();
@@ -77,7 +78,7 @@ pub(super) async fn list<T: DeserializeOwned>(
         .to_string();
     let query = match (tenant, cursor) {
         ("", _) => [filters, &[("page_size", &share)]].concat(),
-        // A cursor carries its filters. A relative time such as "24h" would have moved since the first page.
+        // Send only the cursor, which contains the filters. A relative time such as "24h" would no longer match them.
         (_, Some(cursor)) => vec![("cursor", cursor), ("page_size", ROWS)],
         (_, None) => [filters, &[("page_size", ROWS)]].concat(),
     };

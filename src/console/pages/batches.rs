@@ -1,4 +1,4 @@
-//! The list of batches, and the page of one batch with its progress and members.
+//! Renders the list of batches, and the page of one batch with its progress and members.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -23,7 +23,7 @@ const STATES: [&str; 6] = [
 #[derive(Template)]
 #[template(path = "batch_progress.html")]
 struct Progress {
-    /// Each segment's class, start and length. Lengths are in members.
+    /// Each segment's CSS class, start and length, measured in batch members.
     segments: Vec<(&'static str, u64, u64)>,
     finished: u64,
     total: u64,

@@ -1,4 +1,4 @@
-//! The drawing of a chain of schedules, with each schedule's state in one run.
+//! Draws a chain of schedules, with each schedule's state in one run.
 //!
 //! Schedules are HTML boxes in columns, so that they stack on a phone. Only the arrows behind them are SVG.
 
@@ -18,7 +18,7 @@ const WIDTH: usize = 216;
 const HEIGHT: usize = 96;
 const COLUMN_GAP: usize = 48;
 const ROW_GAP: usize = 16;
-/// Runs to choose from. The API finds a manual run only among a schedule's last ten runs.
+/// The number of runs in the run selector. The API finds a manual run only among a schedule's last ten runs.
 const RUNS: &str = "30";
 const MANUAL_RUNS: usize = 10;
 
@@ -27,9 +27,9 @@ pub(super) struct Drawing {
     pub(super) columns: Vec<Vec<ChainedSchedule>>,
     /// An SVG path with an arrow from each parent to its child.
     pub(super) arrows: String,
-    /// The runs to choose from, each with its parameter and title.
+    /// The selectable runs, each with its value of the parameter `run` and its title.
     pub(super) runs: Vec<(String, String)>,
-    /// The parameter of the chosen run; empty for the latest.
+    /// The selected value of the parameter `run`, or empty for the latest run.
     pub(super) chosen: String,
     /// The title of the run that is shown.
     pub(super) shown: Option<String>,
@@ -38,7 +38,7 @@ pub(super) struct Drawing {
 }
 
 impl Drawing {
-    /// The run that the address asks for. `None` if the schedule is not in a chain.
+    /// Reads the chain for the run that the URL selects. Returns `None` if the schedule is not in a chain.
     pub(super) async fn read(visitor: &Visitor, tenant: &str, name: &str) -> Option<Self> {
         let path = |name: &str, rest: &str| {
             of_tenant(tenant, &format!("schedules/{}/{rest}", encoded(name)))
@@ -96,10 +96,10 @@ impl Drawing {
     }
 }
 
-/// The schedule that gives `name` its times: the end of the path through first parents.
+/// The root schedule that determines the times of `name`, found by following each schedule's first parent.
 fn root<'a>(chain: &'a Chain, name: &'a str) -> &'a str {
     let mut root = name;
-    // Children come after their parents.
+    // The list has children after their parents, so one backward pass is enough.
     for it in chain.schedules.iter().rev() {
         if it.schedule_id == root {
             root = it.after_schedules.first().map_or(root, String::as_str);

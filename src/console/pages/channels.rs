@@ -1,4 +1,4 @@
-//! Channels: where notifications go, and whether they arrive.
+//! Renders the list of notification channels, with their destinations and delivery status.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -19,7 +19,7 @@ struct All<'a> {
 struct Row {
     name: String,
     kind: String,
-    /// The recipients or the host. The rest of a URL is often its secret.
+    /// The email recipients, or the URL's host. The rest of a URL is hidden, because it often contains a secret.
     destination: String,
     state: &'static str,
     status: ChannelStatus,
@@ -60,7 +60,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         more: part.more,
     };
     drawn(&All {
-        // The buttons depend on who looks, and refreshes are shared.
+        // Disable refreshing: refreshed pages are cached across users, but the buttons depend on the user.
         f: &Frame::new(visitor, "Channels", "Channels").await.every(0),
         list: list.map(rows),
     })

@@ -1,4 +1,4 @@
-//! The cluster: can it lose a node now? The audit log: who changed this?
+//! Renders the cluster's status page and the audit log.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -14,17 +14,17 @@ use crate::visitor::{Refused, Visitor, read};
 struct Shown<'a> {
     f: &'a Frame,
     it: &'a Cluster,
-    /// The answer in one sentence.
+    /// A sentence that says how many node failures the cluster can tolerate.
     verdict: String,
     health: Health,
     members: Vec<(&'a Member, Button)>,
     actions: Vec<Button>,
 }
 
-/// Whether the cluster can lose a node.
+/// Describes how many node failures the cluster can tolerate.
 fn verdict(cluster: &Cluster) -> String {
     let voters = cluster.members.iter().filter(|member| member.voter).count();
-    // A node says its clock to the others every second: who is silent is away.
+    // Nodes report their clocks every second, so a node without a recent report counts as down.
     let is_there = |m: &&Member| m.voter && (m.node == cluster.node || m.clock_ahead_ms.is_some());
     let there = cluster.members.iter().filter(is_there).count();
     let spare = there.saturating_sub(voters / 2 + 1);
@@ -67,7 +67,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
         f: &Frame::new(visitor, "Cluster", "Cluster").await.every(5),
         it,
         verdict: verdict(it),
-        // It tells its reasons with a bad status, too.
+        // `/readyz` returns its checks even with an error status.
         health: serde_json::from_slice(&ready.body)
             .or_else(|_| read(&ready))
             .unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Dead letters: what broke, and can it run again?
+//! Renders dead letters grouped by error, with buttons to replay or discard them.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -19,7 +19,7 @@ struct Groups<'a> {
     next: Option<String>,
 }
 
-/// Groups on the page. The API lists as many for one tenant.
+/// Maximum number of groups on the page. The API has the same limit for one tenant.
 const GROUPS_MAX: usize = 1_000;
 
 pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
@@ -48,7 +48,7 @@ pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Ref
 struct Group<'a> {
     f: &'a Frame,
     group: Option<DeadLetterGroup>,
-    /// On all of them.
+    /// Buttons that replay or discard the whole group.
     actions: [Button; 2],
     list: List<(Execution, Button)>,
     selection: Option<String>,

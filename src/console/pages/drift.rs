@@ -1,4 +1,4 @@
-//! Drift: is everything as its manifest says?
+//! Renders the list of managed resources that differ from their manifests, and the page of one resource.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -10,7 +10,7 @@ use crate::frame::{Button, Frame};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
-/// The worst first.
+/// The resource states, most severe first.
 const ORDER: [&str; SyncState::ALL.len() + health_state::ALL.len()] = [
     SyncState::Quarantined.as_str(),
     SyncState::Unknown.as_str(),
@@ -26,7 +26,7 @@ const ORDER: [&str; SyncState::ALL.len() + health_state::ALL.len()] = [
     health_state::PAUSED,
     SyncState::InSync.as_str(),
 ];
-/// Rows of the first page; the count of each state leads to all of its own.
+/// Maximum number of rows on the unfiltered page. Each state's count links to its complete list.
 const WORST: usize = 50;
 
 #[derive(Template)]
@@ -53,7 +53,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
     )
     .await?;
     if rows.next.is_some() && !rows.is_filtered {
-        // The worst may be on any page.
+        // The most severe resources may be on any page, so fetch them state by state.
         (rows.items, rows.next, rows.goes_on) = (Vec::new(), None, false);
         for (state, _) in &counts {
             if rows.items.len() < WORST && *state != SyncState::InSync.as_str() {

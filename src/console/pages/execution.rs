@@ -1,4 +1,4 @@
-//! The page of one execution: its progress, attempts, error, log and result.
+//! Renders the page of one execution: its progress, attempts, error, log and result.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -21,7 +21,7 @@ struct Page<'a> {
     progress: Option<Progress>,
     /// `None` if the page has no log; otherwise the log, or why it cannot be read.
     log: Option<Result<Log, String>>,
-    /// The attempt whose log the address asks for; empty for the latest.
+    /// The attempt whose log the URL selects, or empty for the latest.
     attempt: &'a str,
     actions: Vec<Button>,
 }
@@ -33,7 +33,8 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
         true => None,
         false => visitor.try_get(&format!("{path}:explain"), &[]).await,
     };
-    // A token without the payload permission gets the basic view. Asking anyway would add a denial to the audit log.
+    // A token that may not read payloads gets the basic view. Requesting its log anyway would add a denial to the audit
+    // log.
     let log = if visitor.is_refresh()
         || it.each.is_some()
         || (it.state.is_final() && it.attempts.is_empty())

@@ -1,4 +1,4 @@
-//! The list of executions and its filters.
+//! Renders the list of executions, with its filters.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -51,7 +51,7 @@ struct All<'a> {
     states: Vec<(&'a str, &'a str)>,
     /// The visible text filters: parameter, label, example and value.
     filters: Vec<(&'static str, &'static str, &'static str, &'a str)>,
-    /// The label that is searched for, which schedules can have too.
+    /// The value of the label filter, which can also be used to search schedules.
     label: &'a str,
     actions: [Button; 2],
     new: Vec<Link>,
@@ -107,7 +107,8 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     })
 }
 
-/// Reads a time as people type it: how long ago, or a date with an optional time in UTC. The API judges anything else.
+/// Converts a typed time to RFC 3339. Accepts a duration before now, or a date with an optional time in UTC. Other text
+/// is left for the API to validate.
 fn timestamp(text: &str, now: Timestamp) -> String {
     if let Ok(ago) = duration::parse(text) {
         return now.minus(ago).to_rfc3339();
@@ -120,7 +121,8 @@ fn timestamp(text: &str, now: Timestamp) -> String {
     read.map_or(text, Timestamp::to_rfc3339)
 }
 
-/// Cancels what the list shows, on all of its pages. Not offered if an operation cannot apply every filter of the list.
+/// A button that cancels all executions that match the list's filters. Returns `None` if a bulk operation cannot apply
+/// every filter.
 fn cancel_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Option<Button> {
     let is_open = |state| OPEN.split(',').any(|open| open == state);
     let mut places = Vec::new();

@@ -1,4 +1,4 @@
-//! The search box: from a label, an execution id or a part of a name to a page.
+//! Handles the search box, which accepts a label, an execution id or part of a name.
 
 use askama::Template;
 use punctual_api::reply::Reply;

@@ -1,4 +1,4 @@
-//! The forecast: where is room?
+//! Renders the forecast of scheduled runs per minute as a heat map.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -10,7 +10,7 @@ use crate::frame::Frame;
 use crate::show::{encoded, grouped};
 use crate::visitor::{Refused, Visitor};
 
-/// Shades of a minute in which something fires.
+/// The number of colour shades for minutes that have runs.
 const SHADES: u32 = 4;
 
 #[derive(Template)]
@@ -18,7 +18,7 @@ const SHADES: u32 = 4;
 struct Page<'a> {
     f: &'a Frame,
     it: Forecast,
-    /// Names and values, empty ones too.
+    /// Each filter's name and value, including empty filters.
     filters: [(&'static str, &'a str); 2],
 }
 
@@ -34,7 +34,7 @@ impl Minute {
     }
 }
 
-/// A day from the present hour on, or the one minute that the address names.
+/// Shows 24 hours from the start of the current hour, or the single minute in the parameter `at`.
 pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let filters = ["tenant", "queue"].map(|name| (name, visitor.param(name).unwrap_or_default()));
     let now = visitor.now().millis();
@@ -45,7 +45,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     };
     query.extend(filters.iter().filter(|(_, value)| !value.is_empty()));
     let it = visitor.get("/v1/forecast", &query).await?;
-    // It costs a reading of many schedules, and changes slowly.
+    // Disable refreshing, because a forecast reads many schedules and changes slowly.
     let f = &Frame::new(visitor, "Forecast", "Forecast").await.every(0);
     drawn(&Page { f, it, filters })
 }
@@ -57,7 +57,7 @@ impl Page<'_> {
 
     fn minutes(&self) -> Vec<Minute> {
         let most = self.most();
-        // Each shade is a third of the next: beside a peak at midnight, even steps would all look alike.
+        // Use a logarithmic scale with base 3. On a linear scale, one peak would make all other minutes look alike.
         let shade = |count: u64| {
             (1..=SHADES).rfind(|shade| *shade == 1 || count * 3_u64.pow(SHADES + 1 - shade) > most)
         };
@@ -96,7 +96,7 @@ impl Page<'_> {
         )
     }
 
-    /// The filters, as the end of an address.
+    /// The active filters, as parameters to append to a URL.
     fn kept(&self) -> String {
         let set = self.filters.iter().filter(|(_, value)| !value.is_empty());
         set.map(|(name, value)| format!("&{name}={}", encoded(value)))

@@ -1,4 +1,4 @@
-//! The list of known hosts, and a schedule's grid of hosts against runs.
+//! Renders the list of known hosts, and a schedule's grid of outcomes by host and run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ pub(super) struct Grid {
     pub(super) runs: Vec<Batch>,
     /// Each host with its member in each run. Hosts with recent problems come first.
     pub(super) rows: Vec<(String, Vec<Option<BatchMember>>)>,
-    /// Hosts that do not fit.
+    /// The number of hosts omitted from the grid.
     pub(super) left_out: usize,
 }
 

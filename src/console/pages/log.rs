@@ -1,4 +1,5 @@
-//! An execution's log: the part in its page, the parts that the script appends, and the download.
+//! Serves an execution's log: the initial part on its page, the later parts that the page's script appends, and the
+//! download.
 
 use askama::Template;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use crate::show::encoded;
 use crate::terminal::Terminal;
 use crate::visitor::{Refused, Visitor, problem};
 
-/// A page opens with this much of the end of the log.
+/// The number of bytes from the end of the log that a page shows initially.
 const TAIL_BYTES: &str = "65536";
 
 /// One page of the log as HTML.

@@ -1,4 +1,4 @@
-//! Operations: how far is it?
+//! Renders the list of bulk operations, and the progress page of one operation.
 
 use askama::Template;
 use punctual_api::reply::Reply;

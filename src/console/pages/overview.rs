@@ -1,4 +1,4 @@
-//! The overview: does anything need me?
+//! Renders the overview page, which shows problems that need attention and recent activity.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -21,12 +21,12 @@ use crate::visitor::{Refused, Visitor};
 #[template(path = "overview.html")]
 struct Page<'a> {
     f: &'a Frame,
-    /// `None`: no leader answered.
+    /// `None` if no leader responded.
     overview: Option<Overview>,
     upcoming: Vec<Upcoming>,
     /// The tenant that was selected among several; otherwise empty.
     scope: &'a str,
-    /// Counts, each with its name and the address of the list behind it.
+    /// The summary tiles: label, URL of the matching list, and count.
     tiles: Vec<(&'static str, String, u64)>,
 }
 
@@ -80,10 +80,10 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     })
 }
 
-/// The schedules, open executions and running executions of these tenants together.
+/// Returns the total numbers of schedules, open executions and running executions of these tenants.
 async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
     if visitor.has_token() {
-        // Usage counts all queues, so it would not match the lists of a token for some queues.
+        // Usage covers all queues, so it would not match the lists that a token limited to some queues can see.
         let own: Token = visitor.try_get("/v1/tokens:self", &[]).await?;
         if own.queues.is_some() {
             return None;
@@ -111,7 +111,7 @@ impl Page<'_> {
         }
     }
 
-    /// The list behind a count of executions. Counts cover all tenants, so the list does too.
+    /// Returns the URL that an execution count links to. The counts cover all tenants, so the list does too.
     fn executions(&self, states: &str, since: &Option<Instant>) -> String {
         let since = since.map(|at| format!("&finished_from={}", encoded(&at.to_string())));
         format!(
@@ -125,7 +125,7 @@ impl Page<'_> {
         !self.tiles.is_empty() && self.tiles.iter().all(|(.., count)| *count == 0)
     }
 
-    /// The page on which a concern is dealt with, and the word on the way there.
+    /// Returns the URL and label of the link to the page on which a problem can be handled.
     fn way(&self, concern: &Concern) -> (String, &'static str) {
         let (tenant, id) = (
             encoded(concern.tenant.as_deref().unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Plans: what would change, and may it?
+//! Renders the list of plans, and the page with one plan's changes and approvals.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -10,7 +10,7 @@ use crate::frame::{Button, Frame};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
-/// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
+/// Returns the status to display. An applied plan is shown as `succeeded` only if all its resources are healthy.
 fn state(plan: &Plan) -> &str {
     let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
     outcome.unwrap_or(plan.status.as_str())
@@ -38,11 +38,11 @@ struct One<'a> {
     state: &'a str,
     list: List<PlanChange>,
     actions: Vec<Button>,
-    /// Somebody else has to approve it.
+    /// Whether the visitor is the plan's author and may not approve it.
     is_own: bool,
 }
 
-/// Only the policies know whether an author may approve, so a dry run asks them.
+/// Whether the policies let the author approve their own plan. A dry run of the approval determines this.
 async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
     let body = PlanDecision {
         plan_hash: it.plan_hash.clone(),
@@ -63,7 +63,7 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
 pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
     let path = format!("/v1/plans/{}", encoded(name));
     let it: &Plan = &visitor.get(&path, &[]).await?;
-    // Its buttons depend on who looks, and refreshes are shared.
+    // Disable automatic refresh: refreshed pages are shared between visitors, but these buttons depend on the visitor.
     let f = &Frame::new(visitor, "Plans", format!("Plan {}", it.plan_id))
         .await
         .every(0);

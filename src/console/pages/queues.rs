@@ -1,4 +1,4 @@
-//! Queues, tenants and workers: who waits behind what, and is anybody there?
+//! Renders the pages for queues, tenants and workers.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -62,7 +62,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
     })
 }
 
-/// A tenant with what it uses.
+/// A row of the tenant list, with the tenant's usage.
 #[derive(Default)]
 struct Owner {
     name: String,

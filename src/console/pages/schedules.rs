@@ -1,4 +1,4 @@
-//! Schedules: which one, is it well, and will it run when I think?
+//! Renders the list of schedules, and the pages with one schedule's details and earlier versions.
 
 use askama::Template;
 use bytes::Bytes;
@@ -20,12 +20,12 @@ use crate::show::{Mark, encoded, measured};
 use crate::visitor::{Refused, Visitor, read};
 use crate::words;
 
-/// Rows of the history on a schedule's own page.
+/// Number of history rows on a schedule's page.
 const HISTORY: &str = "12";
-/// Times that are shown of what comes.
+/// Number of upcoming runs that are shown.
 const TIMES: &str = "10";
 
-/// A schedule with what is looked up once for its row.
+/// A schedule with the precomputed values for its table row.
 struct Row {
     schedule: Schedule,
     status: ScheduleStatus,
@@ -35,7 +35,7 @@ struct Row {
 }
 
 impl Row {
-    /// The last outcomes, for who cannot see their marks.
+    /// Summarises the recent outcomes as text, for screen readers.
     fn lately(&self) -> String {
         let recent = &self.status.recent;
         let well = recent
@@ -128,7 +128,8 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     })
 }
 
-/// Pausing and resuming all that the list shows. Not offered beside a filter that operations do not have: more would be meant.
+/// Returns the buttons that pause or resume all listed schedules. They are omitted if a filter is not supported by bulk
+/// operations, because they would then affect more schedules than are listed.
 fn on_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
     let filter = query.iter().map(|(name, value)| match *name {
         "queue" => Some(("/filter/queue", *value)),
@@ -157,7 +158,7 @@ fn on_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button
     .into()
 }
 
-/// The worst of a day as a mark, and all of it in words.
+/// Returns a badge for the day's worst outcome, and a text summary of the day.
 fn day_shown(day: &ScheduleDay) -> (Mark, String) {
     const LATE_MS: u64 = 60_000;
     let ScheduleDay {
@@ -183,11 +184,11 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
     )
 }
 
-/// A time that comes.
+/// An upcoming run of a schedule.
 struct Coming {
     at: punctual_wire::Instant,
     local: String,
-    /// What is unusual about it.
+    /// Explains an unusual time, such as one that a clock change moved. Otherwise empty.
     note: &'static str,
 }
 
@@ -211,7 +212,7 @@ struct One<'a> {
     actions: Vec<Button>,
 }
 
-/// What its executions are given: the payload, or the HTTP call that they are.
+/// Returns the schedule's payload, or its request if it runs HTTP jobs.
 fn work_of(schedule: &Schedule) -> Option<Json> {
     let call = schedule.http.as_ref();
     let payload = schedule.payload.clone();
@@ -288,7 +289,7 @@ async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> Plot {
     Plot::of(&page.unwrap_or_default().items)
 }
 
-/// The rule in words, the clock changes ahead, and the next times with what is unusual about them.
+/// Returns a description of the rule, the upcoming clock changes and the upcoming runs.
 async fn coming(
     visitor: &Visitor,
     schedule: &Schedule,
@@ -337,7 +338,7 @@ async fn coming(
     )
 }
 
-/// The definition, by the names that forms, the command line and the API share. What is not set is left out.
+/// Lists a schedule's settings as labels and values, omitting those that are not set.
 fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
     let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
     let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
@@ -419,7 +420,7 @@ fn brief(json: &Json) -> String {
     shown.collect::<Vec<_>>().join("\n")
 }
 
-/// An earlier definition, with what was other than now.
+/// One version of a schedule, with the settings in which it differs from the current version.
 struct Version {
     generation: Generation,
     differs: Vec<(&'static str, String)>,

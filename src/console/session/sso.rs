@@ -1,6 +1,7 @@
-//! Signing in through the identity provider.
+//! Signs visitors in through the identity provider.
 //!
-//! The browser keeps the attempt's secret in a cookie, so the callback can arrive at any node, but only in the same browser.
+//! The browser keeps the attempt's secret in a cookie, so the callback can arrive at any node, but only in the same
+//! browser.
 
 use super::{cookie_named, failed, name_of, pairs, signed_in, wanted};
 use crate::pages::see;
@@ -15,7 +16,7 @@ use punctual_wire::{RedeemCode, SsoProvider};
 
 /// How long a person has to sign in.
 const ATTEMPT_SECONDS: u64 = 600;
-/// The longest address to return to. Browsers drop cookies above 4 KiB.
+/// Maximum length of the return URL. Browsers drop cookies above 4 KiB.
 const RETURN_BYTES: usize = 2_048;
 
 /// Each attempt has its own cookie, so that two tabs can sign in at once.
@@ -55,7 +56,7 @@ pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, Refused> {
     Ok(see(&attempt.url(&provider.authorization_url, None)).with("set-cookie", cookie))
 }
 
-/// The attempt of this browser that has `state`, and where to go after it.
+/// Reads the sign-in attempt that matches `state` from the browser's cookies, together with its return URL.
 fn attempt_of(visitor: &Visitor, state: &str) -> Option<(Attempt, String)> {
     let name = cookie_name(visitor, state);
     let (_, value) = pairs(visitor.cookies()).find(|(other, _)| *other == name)?;
