@@ -1,6 +1,7 @@
 //! Approves, rejects and applies a stored plan.
 //!
-//! Invariant: how far a plan got is in the log, and nothing of it here. So whoever lost an answer, or the leader, calls again.
+//! Invariant: a plan's progress is kept only in the replicated state. So after a lost response or a leader change, the
+//! client simply repeats the request.
 
 use std::sync::Arc;
 
@@ -23,13 +24,14 @@ use punctual_state::desired::gate;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
-/// After so long a call answers how far it got: well inside the deadlines of clients and of forwarding.
+/// Time after which an apply request stops and reports its progress. It is well below the timeouts of clients and of
+/// request forwarding.
 const TURN: Millis = Millis::secs(5);
 
 /// Pause before the response that says a wave is still running, because clients repeat the request at once.
 const WAVE_PAUSE: Millis = Millis(250);
 
-/// A call about one plan.
+/// A request to approve, reject, reopen or apply one plan.
 pub(crate) struct Decision<'a> {
     api: &'a Arc<Api>,
     call: &'a Call,
@@ -79,7 +81,7 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Runs `read` on the plan, away from the async threads.
+    /// Runs `read` on the plan in a blocking thread.
     async fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Call, Registry<'_>, &ChangePlan) -> Result<T, Error> + Send + 'static,
@@ -124,7 +126,7 @@ impl<'a> Decision<'a> {
         self.record(PlanReview::Reopen(by)).await
     }
 
-    /// Rejects the plan with this hash in the cluster's name, because a wave has failed.
+    /// Rejects the plan with this hash on behalf of the cluster, because a rollout wave has failed.
     async fn stop(&self, hash: String, why: String) -> Result<(), Error> {
         let (call, review) = (as_leader(self.call), PlanReview::Reject);
         let (purpose, command) = (Purpose::unkeyed(Some(why)), ReviewPlan { hash, review });
@@ -134,7 +136,8 @@ impl<'a> Decision<'a> {
             .map(drop)
     }
 
-    /// Looks at the base of every change that is left, evaluates the policies, and records what is new.
+    /// Checks that the resources of the remaining changes are unchanged since planning, and evaluates the policies
+    /// again. Records the result if it differs from the stored one.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
         for _ in 0..ROUNDS {
             let (hash, copy) = (self.hash.clone(), self.call.rehearsal.clone());
@@ -256,7 +259,8 @@ fn stopped(name: &ResourceName, applied: u32, error: Error) -> Error {
     about(name, Error { detail, ..error })
 }
 
-/// The resource that is next, and the items of a step from it on; none if something of it is due.
+/// Returns the next resource to change, and the items of a step that starts with it. There are no items if that
+/// resource is a schedule with a due occurrence, which must be processed first.
 fn next_items(
     api: &Api,
     call: &Call,

@@ -20,7 +20,7 @@ use punctual_validate::issues::Issues;
 use punctual_validate::problem::Error;
 use punctual_wire::{Manifest, Warning};
 
-/// The parents that a manifest names; `None` unless it is a native schedule's.
+/// Returns the parent schedules that a manifest names, or `None` if it does not describe a Punctual schedule.
 fn parents(name: &ResourceName, state: Option<&DesiredState>) -> Option<Vec<ResourceName>> {
     #[derive(Default, Deserialize)]
     struct Spec {

@@ -1,7 +1,8 @@
-//! What a token that is limited to some tenants can do in the control plane.
+//! Checks the control plane permissions of tokens that are limited to some tenants. Such a token can use the schedules,
+//! calendars and channels of its tenants and queues, within the collections and providers that it was granted.
 //!
-//! It can use the schedules and calendars of its tenants and queues, in its granted collections and at its granted providers.
-//! Invariant: only the routes in [`OPEN`] accept such a token, so a new route is closed to it until it filters its results.
+//! Invariant: only the routes in [`SCOPED_TOKEN_ROUTES`] accept such a token, so a new route rejects it until the route
+//! filters its results and is added there.
 
 use serde_json::Value;
 
@@ -63,7 +64,7 @@ pub(crate) fn reaches_provider(rights: &Rights, name: &str) -> bool {
     name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
 }
 
-/// Why the token cannot use a resource in this state.
+/// Returns the reason why the token may not use a resource with this desired state, or `None` if it may.
 fn objection(rights: &Rights, name: &ResourceName, state: &DesiredState) -> Option<&'static str> {
     if rights.is_whole() {
         return None;
@@ -102,7 +103,7 @@ fn objection_to_change(rights: &Rights, change: &PlannedChange) -> Option<&'stat
     sides.find_map(|side| objection(rights, &change.name, side))
 }
 
-/// A plan is visible only as a whole.
+/// Whether the token may see the plan, which requires access to all of its changes.
 pub(crate) fn reaches_plan(
     rights: &Rights,
     registry: Registry<'_>,
@@ -172,7 +173,8 @@ pub(super) fn check_request(
     Ok(())
 }
 
-/// An adoption also changes an object that no manifest describes.
+/// Checks that the token may access each object before and after its change. Checking the manifests is not enough,
+/// because an adoption changes an existing object that no manifest describes.
 pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
     changes.iter().try_for_each(|change| {
         objection_to_change(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))

@@ -1,7 +1,8 @@
-//! The health of resources and providers. [`Onlooker::health`] is the only source of a resource's health: the API, the
-//! command line, the console and the metrics all show its result.
+//! Computes the health of resources and providers. The API, the command line, the console and the metrics all show the
+//! result of [`HealthReader::health`].
 //!
-//! Invariant: none of it is stored. It follows from the rows and the time, so a dead worker makes things stale without a timer.
+//! Invariant: health is never stored, but derived from the rows and the current time. So resources become stale without
+//! a timer when their provider's worker dies.
 
 use std::ops::ControlFlow;
 
@@ -23,7 +24,7 @@ use punctual_validate::problem::Error;
 use punctual_wire::v1::ResourceHealth;
 use punctual_wire::{self as wire, SyncState, limits, system, v1};
 
-/// Who looks at which state, and when.
+/// Computes health from one view of the state, with one caller's permissions, at one time.
 pub(crate) struct Onlooker<'a> {
     pub(crate) reader: &'a Reader<'a>,
     pub(crate) rights: &'a Rights,
@@ -162,7 +163,7 @@ impl Onlooker<'_> {
         })
     }
 
-    /// Joins the state of a resource's definition with the evidence of its runs.
+    /// Computes a resource's health from whether it matches its manifest, and from its recent runs.
     pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<ResourceHealth, Error> {
         let row = self.reader.registry().reconciliation(&spec.name)?;
         let mut health = match &row {
@@ -213,7 +214,7 @@ impl Onlooker<'_> {
         let (shown, checkpoint) = (self.provider(&provider), &row.checkpoint);
         let operation = self.operation(spec, row, &shown);
         if let Some((at, name)) = row.site.address().or(row.watched()) {
-            // A scan vouches for what it had no doubt about.
+            // A complete scan counts as an observation of the job, unless a separate read of the job is still pending.
             let seen_at = checkpoint
                 .updated_at
                 .max(provider.watermark.filter(|_| row.execution.is_none()));
@@ -258,7 +259,7 @@ impl Onlooker<'_> {
         Ok(health)
     }
 
-    /// Visits the resources behind `after`, with a page of them in memory.
+    /// Visits the resources that sort after `after`, loading one page at a time.
     pub(crate) fn walk(
         &self,
         collection: Option<&str>,
@@ -287,7 +288,7 @@ impl Onlooker<'_> {
     }
 }
 
-/// As one of this scheduler's own objects.
+/// Computes a resource's health as if it were one of Punctual's own objects, ignoring any external provider.
 fn of_own(spec: &ResourceSpec) -> v1::ResourceHealth {
     let forced = spec.drift.as_ref();
     wire::Fields::<v1::ResourceHealth> {
@@ -311,7 +312,7 @@ fn of_own(spec: &ResourceSpec) -> v1::ResourceHealth {
 }
 
 fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: bool) -> SyncState {
-    // A repair that waits for people is not progress: the job is still drifted.
+    // While a repair waits for approval, the job is reported as drifted rather than pending.
     let is_held = row.drift.is_some() && operation.approvals_missing > 0;
     match (operation.status, row.drift) {
         _ if row.quarantine.is_some() => SyncState::Quarantined,

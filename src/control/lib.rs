@@ -1,14 +1,15 @@
-//! The control plane: turns manifests into a stored plan, and a plan into commands.
+//! The control plane turns manifests into a stored plan, and a plan into commands.
 //!
-//! It is optional reading: the scheduler works without it. Its other parts are the crate `manifest` (checks of files),
-//! `state::desired` and `state::control` (planning and apply), the crate `provider` (workers for external jobs) and
-//! `cli::control`.
+//! The scheduler works without it. Its other parts are the crate `manifest` (validation of files), `state::desired` and
+//! `state::control` (planning and applying), the crate `provider` (workers for external jobs) and `cli::control`.
 //!
-//! Reading order: `endpoints`, `planning`, `applying`, then `native` for this scheduler's own objects. For jobs at providers:
-//! `review`, `reporting`, `scanning` and `health`.
+//! Reading order: `endpoints`, `planning`, `apply_plan`, then `native_resources` for Punctual's own objects. For jobs
+//! at providers: `provider_checks`, `step_reports`, `provider_scans` and `health`.
+//!
 //! Invariants:
-//! 1. Reads of a whole collection or plan use a snapshot of the state, off the async threads.
-//! 2. Apply checks each step again (`state::control`). The checks here only make a plan fail before its first change.
+//! 1. Reads of a whole collection or plan use a snapshot of the state, in a blocking thread.
+//! 2. The state machine checks each step again (`state::control`). The checks here only make a plan fail before its
+//!    first change.
 
 mod applying;
 mod chains;
@@ -40,7 +41,8 @@ use punctual_model::command::Actor;
 use punctual_model::control::ResourceKind;
 use punctual_validate::problem::{Code, Error};
 
-/// `call`, for a decision that the cluster makes itself while it handles that request.
+/// Copies a request, with the leader as its actor and full permissions. It is used for decisions that the cluster
+/// itself makes while handling the request.
 fn as_leader(call: &Call) -> Call {
     Call {
         actor: Actor::Leader,
@@ -58,7 +60,7 @@ pub(crate) fn hidden_from_approver(name: &punctual_model::control::ResourceName)
     Error::new(Code::Forbidden, detail)
 }
 
-/// A plan lets nobody change what they could not change by its own call.
+/// Checks that the caller could change these kinds of object directly, so that a plan gives no extra permissions.
 fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     for kind in kinds {
         let (right, role) = match kind {
@@ -83,7 +85,7 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Calls that edit what a manifest may manage.
+/// Ids of the routes that edit objects which a manifest may manage.
 const EDITS: &[&str] = &[
     "putSchedule",
     "patchSchedule",

@@ -1,7 +1,8 @@
-//! Metrics of the control plane. They are read off the replicated state, so every node shows the same.
+//! Computes the metrics of the control plane. They come from the replicated state, so every node reports the same
+//! values.
 //!
-//! Callers: `/metrics`, and the overview. Invariant: counting walks all managed resources, and takes at most a twentieth of
-//! the time however often it is asked for.
+//! Invariant: counting reads all managed resources, so the result is cached. Counting takes at most 5 % of the time,
+//! however often the metrics are requested.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use punctual_validate::problem::Error;
 use punctual_wire::BrakeState;
 use punctual_wire::v1::ControlSummary;
 
-/// A count is kept for so many times the time that it took.
+/// A summary is cached for this multiple of the time that it took to compute.
 const KEPT: u64 = 20;
 
 punctual_leader::metrics! {
@@ -77,7 +78,7 @@ fn collection_figures(summary: &ControlSummary, all: &mut Vec<Figure>) {
     }
 }
 
-/// Blocks, as `control_summary` does.
+/// Returns the cached summary, and recomputes it if it has expired. May block on the store.
 pub fn recent_summary(api: &Api) -> Result<Arc<ControlSummary>, Error> {
     let (mut counted, clock) = (api.metrics.counted.lock(), api.runtime.clock());
     let began = clock.monotonic().0;

@@ -1,4 +1,5 @@
-//! This scheduler's own objects as resources: how each kind is observed, and which commands carry a change out.
+//! Manages Punctual's own objects as resources: reads their current definitions, and builds the commands that change
+//! them.
 
 use serde_json::Value;
 
@@ -67,7 +68,7 @@ pub(super) fn observe(
         }
         ResourceKind::Schedule => schedule(reader, name)?.map(|(row, _)| {
             let mut shown = spec_out(&row.spec, queue_name_of(reader, row.queue), false);
-            // A write without an anchor keeps the one that is there.
+            // A write without an anchor keeps the stored anchor, so ignore it unless the manifest sets one.
             let wanted: Value = serde_json::from_str(wanted).unwrap_or_default();
             shown.rule.anchor = shown
                 .rule
@@ -94,8 +95,8 @@ pub(super) fn observe(
         .transpose()
 }
 
-/// Leaves nothing to the schedule's queue: a canonical form cannot tell a default from a field that was left out, and what is
-/// written must be what was approved.
+/// Parses a schedule and sets every field that it could otherwise inherit from its queue. The canonical form does not
+/// distinguish a default from an omitted field, and the stored schedule must be exactly what was approved.
 fn whole(spec: &str) -> Result<Box<punctual_wire::v1::Schedule>, Error> {
     let mut body: punctual_wire::v1::Schedule = body::read(spec.as_bytes())?;
     body.priority
@@ -110,20 +111,20 @@ pub(crate) fn active_zones(api: &Api) -> ZoneData {
     api.compiler.zones(&almanac)
 }
 
-/// Reads definitions as of now.
+/// Creates a manifest checker with the cluster's current time zone data and feature level.
 pub(crate) fn checker(api: &Api, now: punctual_base::time::Timestamp) -> Result<Checker, Error> {
     let mut checker = Checker::new(active_zones(api), now)?;
     checker.level = api.replica.resident().cluster.level();
     Ok(checker)
 }
 
-/// How a change is carried out now. `None`: something of its schedule is due, and must be decided first.
+/// Builds the writes for one change. Returns `None` if the schedule has a due occurrence that must be processed first.
 pub(super) fn plan_item(
     api: &Api,
     call: &Call,
     change: &PlannedChange,
 ) -> Result<Option<PlanItem>, Error> {
-    // Apply compares the change's base.
+    // No revision is expected here, because the state machine checks that the object is unchanged since planning.
     let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
     let (spec, subscribe) = channels::wanted(&api.state(call), change)?;
     match (change.name.kind, spec.as_deref()) {
@@ -180,7 +181,7 @@ pub(super) fn plan_item(
                 ..PolicyVersion::default()
             });
         }
-        // They serve on while they are held.
+        // A pruned object keeps working during the hold period before its deletion.
         (_, None) => {}
     }
     item.writes.extend(subscribe);
@@ -214,7 +215,7 @@ fn schedule_writes(
             })]),
         });
     };
-    // The target of a move waits for the cut.
+    // A schedule that moves here from a provider stays paused until the cutover.
     let moves_here = change.before.iter().any(|before| before.foreign.is_some());
     let pause = moves_here.then(|| {
         ObjectWrite::Pause(PauseSchedule {
@@ -225,7 +226,8 @@ fn schedule_writes(
         })
     });
     let mut put = None;
-    // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
+    // Write the schedule only if necessary, so that an adopted payload keeps its exact bytes and a completed schedule
+    // stays completed.
     let before = change.before.as_ref();
     if before.is_none_or(|before| moves_here || before.spec != after.spec)
         && !(present.is_none() && has_had_its_runs(&api.state(call), &change.name, after)?)
@@ -250,10 +252,10 @@ fn schedule_writes(
     Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
 }
 
-/// Whether a managed schedule that no longer exists had completed with the rule that it is to get. Creating it again would
-/// repeat its runs.
+/// Whether a managed schedule that no longer exists had already completed with the desired rule. Creating it again
+/// would repeat its runs.
 ///
-/// Only completion and a forced deletion remove a managed schedule, and the deletion leaves a mark of drift.
+/// Only completion and a forced deletion remove a managed schedule, and a forced deletion is recorded as drift.
 fn has_had_its_runs(
     reader: &Reader<'_>,
     name: &ResourceName,
@@ -273,7 +275,7 @@ fn has_had_its_runs(
     })
 }
 
-/// Ends the pause of a hold.
+/// Builds the command that resumes a restored schedule, if it was paused because it had been pruned.
 fn resumption(
     api: &Api,
     call: &Call,
@@ -292,7 +294,7 @@ fn resumption(
     if let Some((mut row, mut status)) =
         present.filter(|(_, status)| resumes && matches!(status.state, ScheduleState::Paused(_)))
     {
-        // It is resumed as the put leaves it.
+        // Plan the resume for the schedule as it will be after `put`.
         if let Some(put) = put
             && (put.spec != row.spec || api.state(call).queue_name(row.queue) != Some(&put.queue))
         {

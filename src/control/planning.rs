@@ -1,7 +1,7 @@
-//! Makes a plan, of manifests or of history, and stores it.
+//! Creates a plan from manifests, earlier versions or drift, and stores it.
 //!
-//! Invariant: a plan is rehearsed on a copy of the state, so that a missing tenant, a full quota or a rule without a future
-//! is refused before anybody approves it.
+//! Invariant: every plan gets a dry run on a copy of the state. So a missing tenant, an exceeded quota or a rule with
+//! no future occurrences is rejected before anybody approves the plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,14 +31,14 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 const HOLD: Millis = Millis::days(1);
-/// Parts that travel together.
+/// Number of a plan's parts that are submitted to the leader at once.
 const PARTS_AT_ONCE: usize = 8;
 
-/// What a plan is made of.
+/// The input from which a plan is created.
 pub(crate) enum Source {
     Manifests(wire::CreatePlan),
     History(wire::CreateRollback),
-    /// What was observed of this resource.
+    /// The observed state of the named resource, whose drift is to be accepted.
     Drift(String),
     /// The resources of a collection that have drifted or failed.
     Repairs(wire::FixDrift),
@@ -46,13 +46,13 @@ pub(crate) enum Source {
     HeldRepairs(String),
 }
 
-/// A checked [`Source`].
+/// A validated [`PlanSource`].
 #[derive(Default)]
 struct Asked {
     request: Request,
     hold: Option<Millis>,
     source_ref: Option<String>,
-    /// Of the manifests in the body.
+    /// The index of each resource's manifest in the request body.
     places: BTreeMap<ResourceName, usize>,
 }
 
@@ -102,7 +102,7 @@ impl Asked {
         })
     }
 
-    /// The checked changes that lead to what is asked.
+    /// Computes and validates the changes that lead to the requested state.
     fn planned(
         &mut self,
         source: &Source,
@@ -221,7 +221,7 @@ impl Asked {
         })
     }
 
-    /// `error`, as one about the manifest of `name`.
+    /// Rewrites `error` so that it points to the manifest of `name`.
     fn blame(&self, name: &ResourceName, mut error: Error) -> Error {
         if error.code == Code::TenantNotFound {
             error = wrong(
@@ -280,7 +280,7 @@ impl Asked {
     }
 }
 
-/// Asks for what was there before the applied changes of `plan`.
+/// Fills `request` with the state from before the applied changes of `plan`.
 fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Result<(), Error> {
     request.collection.clone_from(&plan.frozen.collection);
     for change in registry
@@ -302,7 +302,7 @@ fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Res
         request.adopt |= change.after.is_none();
         let wanted = match change.action {
             ChangeAction::Create | ChangeAction::Restore => None,
-            // `before` would bring a forced edit back.
+            // Prefer the stored version, because `before` may include a forced edit that should not be restored.
             _ => registry
                 .version(&change.name, change.version)?
                 .map(|old| old.desired)
@@ -401,7 +401,7 @@ fn rehearse_parts(
             .into_iter()
             .zip(copy.apply(commands, api.leader.now())?.outcomes)
         {
-            // What is only overtaken is made again when the plan is applied.
+            // A superseded command is not an error, because it is rebuilt when the plan is applied.
             if let Outcome::Refused(refusal) = outcome
                 && refusal != Refusal::Superseded
             {
@@ -419,10 +419,10 @@ pub(crate) async fn create_plan(
     source: Source,
 ) -> Result<v1::Plan, Error> {
     let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
-    // One at a time: each holds its changes and a copy of the state in memory.
+    // Create one plan at a time, because each holds its changes and a copy of the state in memory.
     let _turn = api.locks.hold("planning".to_owned()).await;
     for _ in 0..ROUNDS {
-        // An empty plan writes nothing that would show this node to be deposed.
+        // An empty plan writes nothing, so without a barrier this node might not notice that it has lost leadership.
         api.consensus.read_barrier().await?;
         let (own, source) = (call.clone(), Arc::clone(&source));
         let Draft {

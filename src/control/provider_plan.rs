@@ -1,4 +1,4 @@
-//! The commands that create or change a provider: its settings, queue, circuit breaker and schedule of scans.
+//! Builds the commands that create or change a provider: its settings, queue, circuit breaker and scan schedule.
 
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub(crate) fn provider_item(
     call: &Call,
     change: &PlannedChange,
 ) -> Result<PlanItem, Error> {
-    // It serves on while it is held.
+    // A pruned provider keeps working during the hold period before its deletion.
     let (name, Some(desired)) = (&change.name.name, &change.after) else {
         return Ok(PlanItem::default());
     };

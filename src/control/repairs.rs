@@ -1,7 +1,8 @@
-//! Evaluates policies for operations at providers, and collects the automatic repairs that they hold into a plan.
+//! Evaluates policies for operations at providers, and collects the automatic repairs that wait for approval into a
+//! plan.
 //!
-//! Invariant: a repair is counted from the log entry that starts it, and evaluated later. So however workers interleave, no
-//! more repairs pass than the blast radius allows.
+//! Invariant: a repair is counted from the log entry that starts it, and evaluated later. So concurrent workers cannot
+//! run more repairs than the policies' limits on changes (the blast radius) allow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,10 +29,10 @@ use punctual_state::desired::{gate, verdict};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
-/// Repairs by one author in one collection count as one change for this long.
+/// Time window in which one author's repairs in one collection count together towards a policy's limits.
 const TOGETHER: Millis = Millis::hours(1);
 
-/// An operation as the change that policies judge.
+/// Describes an operation as a planned change, so that policies can evaluate it.
 fn change_of(registry: Registry<'_>, row: &Reconciliation) -> Result<PlannedChange, Error> {
     let (operation, desired) = (&row.operation, &row.site.desired);
     let before = match operation.purpose {
@@ -50,7 +51,8 @@ fn change_of(registry: Registry<'_>, row: &Reconciliation) -> Result<PlannedChan
     })
 }
 
-/// Taking over another owner's job is an adoption. A move or a deletion also remains what it is.
+/// Returns the changes that policies evaluate for an operation. Taking over another owner's job counts as an adoption,
+/// in addition to any move or deletion.
 fn changes_of(registry: Registry<'_>, row: &Reconciliation) -> Result<Vec<PlannedChange>, Error> {
     let change = change_of(registry, row)?;
     if !change.is_repair || !row.subject().takes_over {
@@ -84,7 +86,8 @@ fn is_held_automatic(row: &Reconciliation) -> bool {
     steps::is_held(row) && row.operation.author == AUTOMATIC && row.quarantine.is_none()
 }
 
-/// Asks for the stored version of each resource, so that the plan has a change for those that drifted or failed.
+/// Builds a plan request for the stored version of each resource, so that the plan changes those that drifted or
+/// failed.
 pub(super) fn request(
     registry: Registry<'_>,
     rights: &Rights,
@@ -120,7 +123,8 @@ pub(super) fn request_held(registry: Registry<'_>, collection: &str) -> Result<R
     })
 }
 
-/// A plan that makes a held repair needs the approvals that the repair needs. Otherwise small plans could split a mass repair.
+/// Makes a plan require the same approvals as the waiting repairs that it contains. Otherwise, a mass repair could
+/// avoid approval by being split into small plans.
 pub(super) fn inherit_approvers(
     registry: Registry<'_>,
     changes: &[PlannedChange],
@@ -157,7 +161,7 @@ pub(super) fn inherit_approvers(
     Ok(())
 }
 
-/// What to do about an operation that waits for approval.
+/// Returns instructions for the user about an operation that waits for approval.
 pub(super) fn advice(row: &Reconciliation) -> String {
     let operation = &row.operation;
     let names = Vec::from_iter(operation.evaluation.required.keys().cloned()).join(", ");
@@ -248,7 +252,8 @@ pub(crate) async fn evaluate_operation(
     .await
 }
 
-/// Updates the plans of held repairs after a step or a scan. A failure is only logged, because the next scan tries again.
+/// Updates the plans for repairs that wait for approval, after a step or a scan. A failure is only logged, because the
+/// next scan tries again.
 pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: After) {
     let has_policies = api
         .state(call)
@@ -311,7 +316,7 @@ async fn plan_held(
     Ok(())
 }
 
-/// What may have changed the set of held repairs.
+/// An event that may have changed which repairs wait for approval.
 pub(super) enum After {
     /// An automatic repair in this collection was evaluated.
     Step(String),
@@ -349,7 +354,7 @@ impl After {
     }
 }
 
-/// Whether it is an open plan of automatic repairs that nobody has approved or begun.
+/// Whether `plan` is an open plan of automatic repairs that nobody has approved or started.
 fn is_untouched(plan: &ChangePlan, now: Timestamp) -> bool {
     plan.author.by == AUTOMATIC
         && plan.applied == 0
@@ -357,12 +362,12 @@ fn is_untouched(plan: &ChangePlan, now: Timestamp) -> bool {
         && gate::closed(plan, now).is_none()
 }
 
-/// The held repairs of one collection, compared with its plans.
+/// The result of comparing a collection's unapproved repairs with its existing plans.
 struct Survey {
-    /// More repairs may be held in a moment.
+    /// Whether some automatic repairs are not evaluated yet, and so may soon need approval too.
     has_unevaluated: bool,
     needs_plan: bool,
-    /// Hashes of the plans for an earlier set of held repairs, each with one of its resources.
+    /// Hashes of the plans that cover an outdated set of repairs, each with the name of one of its resources.
     outdated: Vec<(String, ResourceName)>,
 }
 
@@ -412,7 +417,7 @@ impl Survey {
     }
 }
 
-/// What the policies of `state` say of changes to a collection.
+/// Evaluates the policies in `state` for changes to a collection.
 pub(crate) fn evaluate(
     checker: &Checker,
     registry: Registry<'_>,

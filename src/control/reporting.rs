@@ -1,4 +1,4 @@
-//! From a worker's report of a step to its command, with what that needs of zone data.
+//! Converts a provider worker's step report into a command, and adds the values that need time zone data.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) fn cut(text: Option<String>) -> Option<String> {
 }
 
 pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: v1::ProviderJob) -> ObservedJob {
-    // One odd job must not blind a whole scan.
+    // Report an invalid `spec` as a problem of this job, so that it does not fail the whole scan.
     let spec = foreign::canonical(&job.spec.parse().unwrap_or_default())
         .filter(|spec| spec.len() <= limits::JOB_BYTES.longest());
     ObservedJob {
@@ -98,7 +98,7 @@ fn observation(issues: &mut Issues, body: v1::StepReport) -> StepObservation {
     }
 }
 
-/// Ends the checks of a report.
+/// Finishes validating a report, and returns the provider, worker and lease that it came from.
 pub(super) fn reporter(
     mut issues: Issues,
     call: &Call,
@@ -122,7 +122,7 @@ pub(super) fn reporter(
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,
     };
-    // No lease is live at a provider without a name.
+    // If the queue belongs to no accessible provider, the name is empty, and so matches no live lease.
     Ok(ProviderLease {
         provider: provider.unwrap_or_default().to_owned(),
         worker,
@@ -130,7 +130,8 @@ pub(super) fn reporter(
     })
 }
 
-/// How long until the last due time has had time to start, and the next is far enough for two steps.
+/// Returns how long a move must wait for a gap between runs: the last run must have had time to start, and the next
+/// must be far enough away for two steps. `None` means no wait.
 fn until_quiet(rule: &Compiled, now: Timestamp) -> Option<Millis> {
     let first = rule.next(now)?.nominal;
     let period = rule
@@ -187,7 +188,7 @@ pub(crate) async fn report_step(api: &Arc<Api>, call: &Call) -> Result<wire::Ste
         .carry(call, &Purpose::unkeyed(None), command.into())
         .await?;
     let sends = answer.is_ok_and(|done| done.outcome == Outcome::Processed { done: 1 });
-    // A worker that may send has a deadline, so its response does not wait for a plan.
+    // A worker that is about to write to the provider has a deadline, so do not delay its response with planning.
     if let Some(collection) = repaired.filter(|_| !sends) {
         plan_held_repairs(api, call, After::Step(collection)).await;
     }
@@ -243,7 +244,8 @@ fn mutation(
     Ok(wire::StepAnswer { send })
 }
 
-/// Adds the verdict on its runs to `job`. Returns how long they hold up the resource's move.
+/// Checks the job's run history, and records any problem in `job`. Returns how long a move of the resource must wait
+/// for a successful run.
 fn judge_runs(
     api: &Api,
     call: &Call,
@@ -331,7 +333,8 @@ fn aid_move(
     let is_here = row.site.address().is_none();
     let (cut, enabled_at) = match is_here {
         true => (steps::cut_after(row.operation.cut_at, job, now), now),
-        // Without the provider's word, a due time since the call is the target's: it must not run twice.
+        // If the provider does not report when the new job was enabled, use the time of the request. Later runs then
+        // belong to the new job, so none runs twice.
         false => (
             row.operation.cut_at,
             job.and_then(|job| job.changed_at)

@@ -1,6 +1,5 @@
-//! How the health of a job at a provider changes the plan of its manifest.
-//!
-//! Callers: `planning`. A failed job gets a change even if its manifest is the same, and a quarantined job gets none.
+//! Adjusts a plan for the health of external jobs. A failed job gets a change even if its manifest is unchanged, and a
+//! quarantined job gets none.
 
 use punctual_base::ids::Revision;
 use punctual_model::control::Signed;
@@ -10,7 +9,8 @@ use punctual_state::desired::plan::{Present, Request};
 use punctual_state::desired::{drift, steps};
 use punctual_validate::problem::Error;
 
-/// Whether nothing more is sent for the job until somebody asks. A move is repaired or undone, not planned again.
+/// Whether the job's update makes no progress until a user acts. Moves are excluded, because they are repaired or
+/// undone rather than planned again.
 fn is_stuck(row: &Reconciliation) -> bool {
     let has_failed = matches!(
         row.operation.ended,

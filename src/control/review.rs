@@ -16,7 +16,8 @@ use punctual_state::desired::plan::Request;
 use punctual_state::reader::Reader;
 use punctual_validate::problem::{Code, Error};
 
-/// The job of a resource as last seen, or the unmanaged one whose name `wanted` asks for.
+/// Returns the last observed state of a drifted resource's job. For a new resource, returns the unmanaged job with the
+/// name in `wanted`.
 pub(crate) fn observe(
     registry: Registry<'_>,
     name: &ResourceName,
@@ -28,7 +29,7 @@ pub(crate) fn observe(
     })
 }
 
-/// Asks that what was observed of a resource becomes its next version.
+/// Builds a plan request that accepts drift: the observed job becomes the resource's next version.
 pub(crate) fn acceptance(
     registry: Registry<'_>,
     checker: &Checker,
@@ -57,10 +58,10 @@ pub(crate) fn acceptance(
     })
 }
 
-/// Looks at the changes of one plan, in their order.
+/// Validates the changes of one plan, in order.
 #[derive(Default)]
 pub(crate) struct Review {
-    /// What earlier changes bring.
+    /// The providers that earlier changes in the plan create or update.
     providers: BTreeMap<String, ProviderType>,
     tenants: BTreeSet<String>,
     names: BTreeSet<(String, String)>,
@@ -80,7 +81,7 @@ impl Review {
         Ok(())
     }
 
-    /// Also lets `before` say whether the job is disabled.
+    /// Validates one change. Also records in `change.before` whether the job is currently disabled.
     pub(super) fn check(
         &mut self,
         reader: &Reader<'_>,
@@ -158,7 +159,8 @@ fn complete_before(registry: Registry<'_>, change: &mut PlannedChange) -> Result
     {
         before.disabled = !job.enabled;
     }
-    // Drift is accepted. Compared with the job, reviewers would be shown no difference.
+    // When drift is accepted, the job already equals the new state. Show reviewers the difference from the stored
+    // manifest instead.
     if change.before == change.after
         && let Some(row) = registry.resource(&change.name)?
     {

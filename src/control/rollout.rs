@@ -1,7 +1,8 @@
-//! Decides how much of a plan may be applied next: rejections of the same changes, and the waves of a rollout.
+//! Decides how much of a plan may be applied next, based on rollout waves and on earlier rejections of the same
+//! changes.
 //!
-//! Invariant: a plan that contains all remaining changes of another plan continues that plan. So planning again, with or
-//! without further changes, gets past neither a rejection nor a wave.
+//! Invariant: a plan that contains all remaining changes of another plan continues that plan. So planning again, with
+//! or without further changes, cannot bypass a rejection or a wave.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use punctual_state::control::Registry;
 use punctual_state::desired::gate;
 use punctual_validate::problem::{Code, Error};
 
-/// What a plan may do next.
+/// The next action in a plan's rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// Apply up to this many changes.
@@ -49,7 +50,7 @@ fn predecessors<'a>(
         {
             continue;
         }
-        // Most plans differ in their next part, which saves reading the others.
+        // Compare the next stored part first. Most plans already differ there, which saves reading their other parts.
         if are_own(&registry.part_from(&plan, plan.applied)?) {
             let all = registry.changes(&plan)?;
             let rest = all.get(plan.applied as usize..).unwrap_or_default();

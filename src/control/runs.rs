@@ -1,7 +1,6 @@
-//! Evidence that jobs really run: a provider's run history, or this scheduler's own.
+//! Checks that managed jobs really run, using the run history of their provider or of Punctual itself.
 //!
-//! Callers: `reporting` and `scanning` judge what workers report, and `health` shows the result.
-//! Invariant: only runs since the job's last change count, so a fix is not blamed for the failures before it.
+//! Invariant: only runs since the job's last change count, so failures from before a fix are ignored.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +21,12 @@ use punctual_validate::problem::Error;
 use punctual_wire::JobRuns;
 use punctual_wire::health_state::{FAILING, NOT_RUNNING, PAUSED};
 
-/// A run at a provider may start this late. It covers the difference between the clocks too.
+/// How late a run at a provider may start before it counts as missed. This includes clock skew.
 const PROVIDER_GRACE: Millis = Millis::minutes(2);
 /// A run in this scheduler may wait this long for a worker.
 const NATIVE_GRACE: Millis = Millis::minutes(5);
-/// Providers prune their history, so a missing run is believed only this long after it was due, or for three scan periods.
+/// How far back to look for a missed run, unless three scan periods are longer. Providers may have deleted the records
+/// of older runs.
 const LOOKBACK: Millis = Millis::hours(1);
 
 /// The run histories in a report, by job name.
@@ -47,13 +47,14 @@ impl History<'_> {
         self.checker.job_rule(&self.job.spec, zone).ok()?
     }
 
-    /// Whether the latest finished run has this result, and ended after `since`. pg_cron gives some failures no time.
+    /// Whether the latest finished run has this result, and ended after `since`. pg_cron records some failures without
+    /// a time, and these count as recent.
     fn ended(&self, succeeded: bool, since: Timestamp) -> bool {
         self.runs.succeeded == Some(succeeded)
             && self.runs.finished_at.is_none_or(|at| at.0 >= since)
     }
 
-    /// What is wrong with the job's runs. A job that is being written is not judged.
+    /// Returns the problem with the job's runs, if any. Jobs that are disabled or being updated are not checked.
     pub(super) fn problem(&self) -> Option<RunProblem> {
         let (row, runs, now) = (self.row, self.runs, self.checker.now.shown());
         let is_settled = row.operation.ended == Some(StepStatus::Succeeded)
@@ -72,7 +73,7 @@ impl History<'_> {
         }
         let last_run = runs.started_at.or(runs.finished_at).map(|at| at.0);
         let since = since.max(last_run.unwrap_or(since));
-        // The evidence may have been pruned, so a verdict stands until a later run is seen.
+        // The provider may have deleted old history, so keep a known problem until a later run is seen.
         let known = row.checkpoint.observed.as_ref();
         let known = known.and_then(|job| job.run_problem.clone());
         let stands = |it: &RunProblem| match it.has_failed {
@@ -93,7 +94,7 @@ impl History<'_> {
         })
     }
 
-    /// Whether a run of a move's new job was due, and none has succeeded.
+    /// Whether a moved job has been due at its new provider, but has not succeeded there yet.
     fn awaits_success(&self) -> bool {
         let Some(since) = self.job.changed_at.or(self.row.operation.cut_at) else {
             return false;
@@ -110,9 +111,10 @@ pub(super) fn is_soaking(row: &Reconciliation) -> bool {
         && matches!(row.step(), Some(StepKind::Soak | StepKind::DeleteSource))
 }
 
-/// How long a move must wait before it checks again, because runs of its new job were due and none has succeeded.
+/// Returns how long a move must wait before it checks again, because runs of its new job were due and none has
+/// succeeded.
 ///
-/// `history` is that of the job that the worker has just read.
+/// `history` belongs to the job that the worker has just read.
 pub(super) fn soak_wait(
     reader: &Reader<'_>,
     row: &Reconciliation,
@@ -139,12 +141,12 @@ fn holds_move(
     let Some((_, status)) = native::schedule(reader, &row.name)? else {
         return Ok(false);
     };
-    // A dead letter at the end of the soak undoes the move, which a wait would prevent.
+    // A dead letter at the end of the trial period (soak) undoes the move, and waiting would prevent that.
     let is_undone = status.dead_lettered > 0 && row.step() == Some(StepKind::Soak);
     let manual = status.recent.iter().filter(|run| run.nominal_at.is_none());
     let manual = manual.filter(|run| run.state == ExecutionState::Succeeded);
     let has_succeeded = status.succeeded > width::to_u64(manual.count());
-    // A time that was skipped was due too. A pause records its skips only when it ends.
+    // Skipped occurrences also count as due. A paused schedule records its skips only when it is resumed.
     let skipped_until = status.last_skip.as_ref().map(|last| last.record.to);
     let was_due = status.created_count > 0
         || skipped_until > row.operation.cut_at
@@ -154,13 +156,13 @@ fn holds_move(
 
 /// Why a job that matches its manifest is not healthy.
 pub(super) struct Finding {
-    /// One of `health_state`.
+    /// One of the constants in `health_state`.
     pub(super) health: &'static str,
     pub(super) problem: String,
     pub(super) fix: String,
 }
 
-/// What the last observation said about the runs of a job at a provider.
+/// Returns the problem that was last observed in the runs of an external job, if any.
 pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<Finding> {
     let found = row.checkpoint.observed.as_ref()?.run_problem.as_ref()?;
     let (provider, at) = (&row.site.desired.provider, found.at);
@@ -182,7 +184,7 @@ pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<F
     })
 }
 
-/// What this scheduler's history says about one of its own schedules.
+/// Returns the problem that the run history of a Punctual schedule shows, if any.
 pub(super) fn in_this_scheduler(
     reader: &Reader<'_>,
     spec: &ResourceSpec,

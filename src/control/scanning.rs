@@ -1,4 +1,6 @@
-//! From a provider's list of jobs to commands. Invariant: only what is new goes into the log.
+//! Converts the list of jobs from a provider scan into commands.
+//!
+//! Invariant: only differences from the stored state are written to the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, system, v1};
 
-/// So many of the largest jobs fit into a command.
+/// Number of jobs per command. This many jobs of the maximum size fit into one.
 const JOBS_AT_ONCE: usize = 12;
 
 pub(crate) async fn report_scan(api: &Arc<Api>, call: &Call) -> Result<wire::ScanAnswer, Error> {
@@ -77,7 +79,7 @@ fn read_scan(api: &Api, call: &Call) -> Result<RecordScan, Error> {
     let (listed, mut jobs) = (body.jobs.unwrap_or_default(), BTreeMap::new());
     let mut histories = Histories::new();
     for (index, mut job) in listed.into_iter().enumerate() {
-        // No manifest could name the others.
+        // Skip jobs whose name is empty or too long, because no manifest could refer to them.
         if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {
             histories.extend(job.runs.take().map(|runs| (job.name.clone(), runs)));
             jobs.insert(
@@ -137,7 +139,7 @@ pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Erro
     Ok(())
 }
 
-/// `None`: there is no such schedule.
+/// Whether the schedule has an open execution that no worker has leased. Returns `None` if the schedule does not exist.
 fn has_waiting_run(reader: &Reader<'_>, name: &ResourceName) -> Result<Option<bool>, Error> {
     Ok(native::schedule(reader, name)?.map(|(schedule, status)| {
         let mut open = status.open.iter();
@@ -178,7 +180,8 @@ impl Listing {
     }
 }
 
-/// Times change with every run, and would put every unmanaged job into the log again.
+/// Removes a job's timestamps. They change with every run, so each scan would otherwise write every unmanaged job to
+/// the log again.
 fn without_times(job: ObservedJob) -> ObservedJob {
     ObservedJob {
         changed_at: None,
@@ -187,7 +190,7 @@ fn without_times(job: ObservedJob) -> ObservedJob {
     }
 }
 
-/// Notes in `scan` how the listed jobs differ from what is known.
+/// Records in `scan` how the listed jobs differ from the stored state.
 fn compare(reader: &Reader<'_>, mut listing: Listing, scan: &mut RecordScan) -> Result<(), Error> {
     let (registry, provider) = (reader.registry(), scan.by.provider.as_str());
     let lease = reader
@@ -221,11 +224,12 @@ fn compare(reader: &Reader<'_>, mut listing: Listing, scan: &mut RecordScan) -> 
             found += usize::from(job.is_some());
         }
         let is_suspect = match is_at_rest {
-            // If its last read was cancelled, no scan has vouched for it since.
+            // If the job's last read was cancelled, its state is still unconfirmed, so read it again.
             true => row.execution.is_some() || listing.has_changed(&settings, &row, job.as_ref()),
             false => row.step().is_some() && row.quarantine.is_none(),
         };
-        // Even a scan that is not trusted has its suspects read. Only that read can mark a job as missing.
+        // Read each possibly changed job separately, even if the scan looks incomplete. Only that read can mark a job
+        // as missing.
         if is_suspect && registry.step_execution(reader, &row)?.is_none() {
             scan.suspects.push(name);
         }

@@ -1,4 +1,4 @@
-//! Plans, resources and refusals, towards answers.
+//! Converts plans, resources and planning errors into API responses.
 
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ use punctual_validate::problem::plans::{code, moved};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Json, limits, v1};
 
-/// What the basic view of a schedule leaves out.
+/// The fields that are hidden from tokens that may not read payloads.
 const PAYLOADS: [&str; 4] = [
     "spec.breaker.notify.http",
     "spec.payload",
@@ -25,7 +25,7 @@ const PAYLOADS: [&str; 4] = [
     "spec.notify.http",
 ];
 
-/// By its id or its hash.
+/// Looks up a plan by its id or hash.
 pub(crate) fn plan_row(registry: Registry<'_>, id: &str) -> Result<ChangePlan, Error> {
     let found = registry
         .plan(id)?
@@ -45,7 +45,7 @@ pub(crate) fn no_resource() -> Error {
     Error::new(Code::ResourceNotFound, detail)
 }
 
-/// Who rejected a plan and why, and how to lift the rejection.
+/// Returns a message that says who rejected the plan, why, and how to reopen it.
 pub(super) fn rejection(plan: &ChangePlan) -> String {
     let Signed { by, reason, .. } = plan.rejected.clone().unwrap_or_default();
     let reopen = format!("`punctual plans reopen {}`", plan_id(&plan.frozen.hash));
@@ -179,12 +179,12 @@ pub(super) fn refused(objection: Objection) -> Error {
     Error::new(code, detail)
 }
 
-/// Why a plan does not go on.
+/// Builds the error that explains why a plan cannot proceed in its current status.
 pub(super) fn refusal(plan: &ChangePlan, now: Timestamp) -> Error {
     Error::new(code(gate::status(plan, now)), detail(plan, now))
 }
 
-/// Without its changes.
+/// Converts a plan to its API type, without the list of changes.
 pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     let (frozen, each) = (&plan.frozen, limits::CHILD_PLAN_CHANGES.max);
     let children = (0..)
@@ -227,14 +227,14 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     .into()
 }
 
-/// The first of `changes` that fit on a page.
+/// Converts as many of `changes` to their API type as fit on one page.
 pub(crate) fn changes(
     rights: &Rights,
     changes: &[PlannedChange],
     max: usize,
 ) -> Vec<wire::PlanChange> {
     let field = |change: &PlannedChange, (path, before, after): (String, Value, Value)| {
-        // Of a job at a provider, anything but its times may be a secret.
+        // Any field of an external job may contain a secret, except those that say when it runs.
         let is_of_job = path.starts_with("spec.")
             && path != "spec.cron"
             && !path.starts_with("spec.rule.")
@@ -263,7 +263,7 @@ pub(crate) fn changes(
     let mut bytes = 0;
     let fitting = changes.iter().take(max).take_while(|change| {
         bytes += size(change);
-        // A field takes several times its stored bytes here.
+        // A change is several times larger in the response than in the store.
         bytes < limits::PAGE_BYTES.longest() / 8
     });
     let shown = fitting.map(|change| wire::PlanChange {

@@ -1,7 +1,7 @@
-//! Totals of resource health: for the whole control plane, for each collection, and for each plan.
+//! Counts resources by health: for the whole control plane, for each collection, and for each plan. These functions
+//! read whole collections, so call them from a blocking thread.
 //!
-//! Callers: handlers, the overview and metrics. Invariant: every count comes from [`Onlooker::health`].
-//! All of it reads whole collections, so call it away from the async threads.
+//! Invariant: every count is based on [`HealthReader::health`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -92,7 +92,7 @@ impl Onlooker<'_> {
     }
 
     fn count_plan(&self, all: &mut ControlSummary, plan: &ChangePlan) -> Result<(), Error> {
-        // Planning again keeps the author's time, and renews the expiry.
+        // Derive the latest planning time from the expiry, because planning again does not update `author.at`.
         let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
         match gate::status(plan, self.now) {
             PlanStatus::AwaitingApproval => {
@@ -113,12 +113,12 @@ impl Onlooker<'_> {
     }
 }
 
-/// The health of the resources that one plan was the last to change.
+/// Counts by health the resources that were last changed by one plan.
 #[derive(Default)]
 struct Tally {
     total: u64,
     updating: u64,
-    /// By state.
+    /// Number of unhealthy resources in each state.
     unhealthy: BTreeMap<String, u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Endpoints for plans. `control::grants` decides what a token that is limited to some tenants can do here.
+//! Implements the endpoints for plans. `control::grants` defines the permissions of tokens that are limited to some
+//! tenants.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use punctual_state::control::Registry;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// A repeat is known by the plan's hash, so there is no idempotency key.
+/// Creates a `POST` route for plans. It needs no idempotency key, because the plan's hash identifies a repeated
+/// request.
 fn write(
     pattern: &'static str,
     id: &'static str,
@@ -154,7 +156,7 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .any(has_children)
         .then(|| body.manifests.clone());
     let plan = create_plan(&api, &call, Source::Manifests(body)).await?;
-    // Only now, because the plan has checked the size of each manifest.
+    // Compute these warnings after planning, which has checked the size of each manifest.
     if let Some(manifests) = chained {
         let look = move |api: &Api| crate::chains::warnings(api, &call.rights, &manifests);
         warnings.extend(api.long_read(look).await?);
@@ -239,12 +241,12 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(&query, keys.into_iter().zip(page.await?))
 }
 
-/// A name by which larger numbers come first.
+/// Returns a sort key that puts larger numbers first.
 pub(super) fn descending(number: u64) -> String {
     format!("{:020}", u64::MAX - number)
 }
 
-/// A page ends with a part of the plan.
+/// Lists the changes of a plan. Plans are stored in parts, and a page never spans two parts.
 async fn changes(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let from = query

@@ -1,4 +1,4 @@
-//! Calls about providers and drift: two for their workers, the others for people.
+//! Implements the endpoints for providers and drift, including those through which the providers' workers report.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

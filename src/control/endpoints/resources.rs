@@ -1,4 +1,4 @@
-//! Reads of managed resources and policies. Both are written by plans only.
+//! Implements the endpoints that read managed resources and policies. Only plans can change these objects.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 const TESTED_PLANS: u32 = 20;
-/// Versions of deleted resources in one history.
+/// Maximum number of versions from before a resource's deletion that its history shows.
 const ARCHIVED_SHOWN: usize = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -67,7 +67,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .lists()
         .gives_page::<v1::PolicyVersion>("A page."),
-        // For admins, who write policies: globs of commands would let others guess payloads.
+        // Only admins may test policies, because command patterns would let other users guess payloads.
         Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
             .says(
                 "plans",
@@ -97,7 +97,7 @@ fn operations_route() -> Route {
     .refuses(&[Code::ResourceNotFound])
 }
 
-/// The kind's number stands in front of a name, so that names sort as their keys do.
+/// Prefixes a name with its kind's number, so that names sort in the same order as their storage keys.
 pub(super) fn sortable(name: &ResourceName) -> String {
     format!("{}{name}", name.kind as u8)
 }
@@ -233,7 +233,8 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(&query, all)
 }
 
-/// Each plan is judged at the time when it was made, and against its collection as that is now.
+/// Tests a policy against recent plans. Each plan is evaluated as of its creation time, but against the current content
+/// of its collection.
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::TestPolicy = call.body()?;
     let mut issues = Issues::default();
