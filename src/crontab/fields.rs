@@ -1,33 +1,33 @@
-//! The time fields of a job line, as the program reads them that runs the line now.
+//! Parses the time fields of a crontab line, following the rules of the cron that runs it today. It does no I/O.
 //!
-//! Callers: `crontab`. Pure. Invariant: an expression that leaves here means to `calendar` what it means there. What only
-//! `calendar` knows is refused; what has another meaning there is rewritten or refused.
+//! Invariant: the resulting expression means the same to the `calendar` crate as the original does to that cron. Syntax
+//! that only `calendar` supports is rejected. Syntax with a different meaning is rewritten or rejected.
 
 use super::line::{BLANKS, split_word};
 use super::{Dialect, Flavour};
 
-/// The words after `@` that name times, as cron writes them.
+/// The schedule aliases that cron accepts after `@`.
 pub const ALIASES: [&str; 7] = [
     "yearly", "annually", "monthly", "weekly", "daily", "midnight", "hourly",
 ];
 
-/// The time of a job.
+/// The parsed time fields of a crontab line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Time {
-    /// The expression.
+    /// The cron expression, in Punctual's syntax.
     pub(super) cron: String,
-    /// What a person should know about it.
+    /// Notes for the user about the expression.
     pub(super) notes: Vec<String>,
-    /// An item that the calendar may take and cron does not.
+    /// The first list item that cron does not support, although Punctual might.
     pub(super) strange: Option<String>,
 }
 
-/// A field of five: its place in the line is its place here.
+/// The valid values of one of cron's five time fields.
 struct Field {
     name: &'static str,
     min: u16,
     max: u16,
-    /// Values of `*`, and so the largest step that is not the same as this one.
+    /// Number of values that `*` matches. Any larger step has the same effect as a step of this size.
     size: u16,
     names: &'static [&'static str],
 }
@@ -38,7 +38,7 @@ pub const MONTHS: [&str; 12] = [
 pub const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
 const fn field(name: &'static str, min: u16, max: u16, names: &'static [&'static str]) -> Field {
-    // 7 is Sunday once more.
+    // Weekdays have only seven distinct values, because both 0 and 7 mean Sunday.
     let size = if names.len() == 7 { 7 } else { max - min + 1 };
     Field {
         name,
@@ -57,7 +57,7 @@ const FIELDS: [Field; 5] = [
     field("day of week", 0, 7, &WEEKDAYS),
 ];
 
-/// Whether a word can only be a time field: numbers, stars, names of months and days, and what joins them.
+/// Whether a word consists only of time field syntax: numbers, wildcards, month and weekday names, and separators.
 pub fn looks_like_field(word: &str) -> bool {
     let piece = |p: &str| {
         let number = p.trim_end_matches(['L', 'W']);
@@ -73,10 +73,10 @@ pub fn looks_like_field(word: &str) -> bool {
             .all(|p| p.is_empty() || piece(p))
 }
 
-/// Takes the time fields off a line: the time, and what follows it.
+/// Splits a line into its parsed time fields and the remaining text.
 ///
 /// # Errors
-/// The reason for a refusal.
+/// The reason why the line is rejected.
 pub(super) fn split(
     text: &str,
     dialect: Dialect,
@@ -127,7 +127,7 @@ fn take(text: &str, count: usize) -> (Vec<&str>, &str) {
     (fields, rest)
 }
 
-/// How many fields the line has; cron's own five also when they are fewer.
+/// Returns how many time fields to read from the line: five, six or seven. A line with fewer also gives five.
 fn count(text: &str, dialect: Dialect) -> Result<usize, String> {
     let words = text.split(BLANKS).filter(|w| !w.is_empty());
     let seen = words.take(7).take_while(|w| looks_like_field(w)).count();
@@ -182,7 +182,7 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
     })
 }
 
-/// Six or seven fields of other programs, which share the calendar's notation.
+/// Parses the six or seven time fields of other schedulers, whose syntax matches Punctual's.
 fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
     let mut cron = fields.join(" ");
     if dialect == Dialect::Years && fields.len() == 6 {
@@ -216,7 +216,7 @@ fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
     })
 }
 
-/// Five fields by cron's own rules.
+/// Parses the five standard time fields, following cron's rules.
 fn unix(fields: &[&str], flavour: Flavour) -> Result<Time, String> {
     let mut time = Time::default();
     let mut texts = Vec::with_capacity(5);
@@ -232,7 +232,7 @@ fn unix(fields: &[&str], flavour: Flavour) -> Result<Time, String> {
 }
 
 impl Field {
-    /// One item of a list, as the calendar has to read it.
+    /// Translates one item of a comma-separated list into Punctual's syntax.
     fn item(&self, item: &str, flavour: Flavour, time: &mut Time) -> Result<String, String> {
         let name = self.name;
         if item.contains('~') {
@@ -252,7 +252,7 @@ impl Field {
             None => body == "*" || known(body),
         };
         if !plain {
-            // The calendar says best what is wrong with it, unless it takes it.
+            // Only record the item for now. If the `calendar` crate rejects it too, its error message is better.
             time.strange.get_or_insert_with(|| item.to_owned());
             return Ok(item.to_owned());
         }
@@ -275,7 +275,7 @@ impl Field {
         })
     }
 
-    /// A range that ends before it begins. cronie reads a Sunday at the end as the seventh day.
+    /// Handles a range whose end is before its start. It is an error, except that cronie reads a final Sunday as day 7.
     fn backwards(
         &self,
         (from, to): (u16, u16),
@@ -303,7 +303,7 @@ impl Field {
         ))
     }
 
-    /// A step beyond the field leaves only the first value; the calendar wants it not larger than the field.
+    /// Caps a step at the field's size, as the `calendar` crate requires. Either way, only the first value matches.
     fn step(&self, step: &str, item: &str, time: &mut Time) -> String {
         let larger = step.parse::<u32>().is_ok_and(|n| n > u32::from(self.size))
             && step.bytes().all(|b| b.is_ascii_digit());
@@ -317,7 +317,7 @@ impl Field {
         self.size.to_string()
     }
 
-    /// A number, or a name of the field.
+    /// Parses a number, or a month or weekday name.
     fn value(&self, text: &str) -> Option<u16> {
         if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
             return text.parse().ok();

@@ -1,15 +1,13 @@
-//! Which cron a file was written for, and files that are no crontab.
-//!
-//! Callers: `crontab::plan`. Pure.
+//! Detects which cron implementation a file was written for, and recognises anacrontab files. It does no I/O.
 
 use super::Flavour;
 use super::fields::looks_like_field;
 use super::line::{Line, read, split_word};
 
-/// Settings that cronie reads and Debian's cron hands to the commands.
+/// Variables that cronie interprets. Debian's cron only passes them on to commands.
 const OF_CRONIE: [&str; 2] = ["CRON_TZ", "RANDOM_DELAY"];
 
-/// The flavour, and the reason. `command` gives what a job line runs.
+/// Returns the cron implementation, and the reason for choosing it. `command` extracts the command from a job line.
 pub(super) fn flavour<'a>(
     wish: Option<Flavour>,
     lines: impl Iterator<Item = &'a str>,
@@ -64,7 +62,7 @@ fn anacron(text: &str) -> Option<Anacron<'_>> {
     })
 }
 
-/// Whether every job line is one of anacron's.
+/// Whether every job line has anacron's syntax.
 pub(super) fn is_anacrontab<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
     let mut jobs = lines.filter_map(|text| match read(text) {
         Line::Job { text, .. } => Some(text),
@@ -74,7 +72,7 @@ pub(super) fn is_anacrontab<'a>(lines: impl Iterator<Item = &'a str>) -> bool {
         && jobs.all(|text| anacron(text).is_some())
 }
 
-/// Why a line of an anacrontab is refused, and what to write.
+/// Explains why an anacrontab line is rejected, and suggests a replacement.
 pub(super) fn refuse_anacron(text: &str) -> String {
     let intro = "the file is an anacrontab: its lines count days since the last run, and minutes to wait after the \
                  machine has started";

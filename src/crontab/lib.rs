@@ -1,15 +1,17 @@
-//! Reading crontab files: each line becomes a schedule, or a refusal with its reason.
+//! Parses crontab files for `punctual import crontab`. Each job line becomes a schedule, or is rejected with a reason.
 //!
-//! Purpose: what `punctual import crontab` shows and writes. Pure: no file, clock, network or zone data; whether an
-//! expression and a zone are good is asked of a [`Check`] that the caller brings.
-//! Callers: `cli::import`.
-//! Reading order: `plan` (the whole file), `line` (one line), `fields` (its time), `user` (whether a user stands there),
-//! `foreign` (which cron, anacron), `origin` (names of schedules).
+//! The crate uses no files, clock, network or time zone data. The caller supplies a [`Check`] that validates
+//! expressions and time zones.
+//!
+//! Start reading at `plan` (the whole file), then `line` (one line), `fields` (time fields), `user_column` (detecting a
+//! user column), `detect_format` (cron variants and anacron) and `origin` (naming schedules).
+//!
 //! Invariants:
-//! 1. A line is taken with the meaning that it has where it runs now, or refused with the reason and what to write.
-//! 2. Every line of the file is accounted for: [`Plan::lines`] are its jobs, its refusals and [`Plan::ignored`].
-//! 3. The same file changes nothing when it is imported again, and an edited line changes its schedule (`origin`).
-//! 4. Settings count for the lines below them, as cron reads them.
+//! 1. A line keeps the meaning that it has in the cron that runs it today. Otherwise it is rejected, with the reason
+//!    and a suggested fix.
+//! 2. Every line is accounted for: [`Plan::lines`] is the sum of the jobs, the rejected lines and [`Plan::ignored`].
+//! 3. Importing the same file again changes nothing, and an edited line updates its existing schedule (see `origin`).
+//! 4. Variable assignments apply to the lines below them, as in cron.
 
 #![cfg_attr(
     test,
@@ -47,7 +49,7 @@ pub use plan::plan;
 pub const KIND: &str = "command";
 /// Label that every imported schedule carries, and its value.
 pub const SOURCE_LABEL: (&str, &str) = ("source", "crontab");
-/// Label that says where it comes from.
+/// The label that records which machine and file an imported schedule came from.
 pub const ORIGIN_LABEL: &str = "origin";
 
 /// Whether the word after the time fields is a user.
@@ -56,35 +58,35 @@ pub enum UserColumn {
     /// Decide from the path and the lines; see [`Plan::user_column_reason`].
     #[default]
     Auto,
-    /// `/etc/crontab`, `/etc/cron.d/*`.
+    /// Lines have a user column, as in `/etc/crontab` and `/etc/cron.d/*`.
     Yes,
-    /// `crontab -l` of a user.
+    /// Lines have no user column, as in the output of `crontab -l`.
     No,
 }
 
-/// The cron that runs the file now, where the two that Linux has differ.
+/// The cron implementation that runs the file today. The two common ones on Linux differ in some details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Flavour {
-    /// Debian, Ubuntu and what comes from them.
+    /// The cron of Debian, Ubuntu and their derivatives.
     Debian,
-    /// Fedora, Red Hat, SUSE, Arch and others.
+    /// cronie, used by Fedora, Red Hat, SUSE, Arch and others.
     Cronie,
 }
 
 /// Which time fields the lines have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// Cron's five.
+    /// The five standard cron fields.
     #[default]
     Unix,
-    /// Six with the second in front, seven with a year behind as well.
+    /// Six fields that start with the second, or seven that also end with the year.
     Seconds,
-    /// Six with the year behind, seven with a second in front as well.
+    /// Six fields that end with the year, or seven that also start with the second.
     Years,
 }
 
-/// What the reader is told about the file.
+/// Options for parsing a crontab file.
 #[derive(Clone, Debug)]
 pub struct Options<'a> {
     /// Whether there is a user column.
@@ -93,19 +95,20 @@ pub struct Options<'a> {
     pub flavour: Option<Flavour>,
     /// Which time fields the lines have.
     pub dialect: Dialect,
-    /// Where the file lies, as an absolute path, when that is known.
+    /// The file's absolute path, if known.
     pub path: Option<&'a str>,
     /// IANA zone of lines without `CRON_TZ`.
     pub time_zone: &'a str,
 }
 
-/// Judges an expression in a zone: `Err` holds the reason for a refusal.
+/// Validates a cron expression in a time zone. An `Err` holds the reason for rejecting it.
 pub type Check<'a> = dyn Fn(&str, &str) -> Result<(), String> + 'a;
 
-/// What a crontab becomes.
+/// The result of parsing a crontab: its jobs, its rejected lines, and how it was interpreted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Whether the word after the time fields was read as a user; `None`: that cannot be told, and the jobs are refused.
+    /// Whether the word after the time fields was read as a user. It is `None` if that is ambiguous, and then the jobs
+    /// are rejected.
     pub user_column: Option<bool>,
     pub user_column_reason: &'static str,
     /// The cron whose rules were followed.
@@ -113,13 +116,13 @@ pub struct Plan {
     pub flavour_reason: &'static str,
     /// How many lines the file has.
     pub lines: usize,
-    /// How many of them are no jobs: blank lines, comments, settings.
+    /// Number of lines without a job: blank lines, comments and variable assignments.
     pub ignored: usize,
     /// The lines that become schedules, in order.
     pub jobs: Vec<Job>,
-    /// The lines that cannot, in order.
+    /// The rejected lines, in order.
     pub refusals: Vec<Refusal>,
-    /// What a person should know about the file as a whole.
+    /// Notes for the user about the whole file.
     pub notes: Vec<String>,
 }
 
@@ -130,40 +133,40 @@ pub struct Job {
     pub line: usize,
     /// Name of the schedule; empty until [`name`] gives it one.
     pub schedule_id: String,
-    /// The expression, as the calendar reads it.
+    /// The cron expression, in Punctual's syntax.
     pub cron: String,
-    /// IANA zone in which it is read.
+    /// The IANA time zone of the expression.
     pub time_zone: String,
     /// Minutes by which cronie may delay the job (`RANDOM_DELAY`).
     pub random_delay: u32,
-    /// The user who runs it, if the file says one.
+    /// The user who runs the command, if known.
     pub user: Option<String>,
     /// The command for the shell.
     pub command: String,
-    /// What cron would feed the command (after `%`).
+    /// The command's standard input, which is the text after `%`.
     pub stdin: Option<String>,
-    /// cronie's `-n`.
+    /// Whether output is mailed only if the command fails (cronie's `-n`).
     pub mail_only_on_failure: bool,
-    /// Settings in force.
+    /// The environment variables that apply to this line.
     pub env: BTreeMap<String, String>,
-    /// What a person should know about this line.
+    /// Notes for the user about this line.
     pub notes: Vec<String>,
 }
 
-/// A line that cannot be taken.
+/// A line that was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Refusal {
     /// Number of the line, from 1.
     pub line: usize,
     /// The line, shortened.
     pub text: String,
-    /// Why, and what to do.
+    /// Why the line was rejected, and how to fix it.
     pub reason: String,
 }
 
-/// Longest description that a schedule may have, in bytes.
+/// Maximum length of a schedule's description, in bytes.
 const DESCRIPTION_MAX: usize = 1_000;
-/// Longest piece of a line shown with a refusal.
+/// Maximum number of bytes to quote from a rejected line.
 const SHOWN_MAX: usize = 80;
 
 impl Refusal {
@@ -177,7 +180,7 @@ impl Refusal {
 }
 
 impl Plan {
-    /// Says whose the jobs are that name no user; `None`: nobody knows.
+    /// Assigns `owner` to the jobs that name no user. If the owner is unknown, adds a warning instead.
     pub fn belongs_to(&mut self, owner: Option<&str>) {
         for job in self.jobs.iter_mut().filter(|job| job.user.is_none()) {
             job.user = owner.map(str::to_owned);
@@ -191,8 +194,8 @@ impl Plan {
 }
 
 impl Job {
-    /// What the execution carries: `{"shell", "env", "stdin"?, "user"?}`. The worker runs
-    /// `$SHELL -c <shell>` (`/bin/sh` when `env` has no `SHELL`).
+    /// Builds the job's payload: `{"shell", "env", "stdin"?, "user"?}`. The worker runs `$SHELL -c <shell>`, or
+    /// `/bin/sh` if `env` has no `SHELL`.
     #[must_use]
     pub fn payload(&self) -> Value {
         let mut payload = serde_json::Map::new();
@@ -210,7 +213,8 @@ impl Job {
         Value::Object(payload)
     }
 
-    /// The schedule as the API takes it. As cron would: one attempt, nothing caught up or piled up, runs may overlap.
+    /// Builds the schedule's JSON for the API. As in cron, each run has one attempt, missed runs are skipped, and runs
+    /// may overlap.
     #[must_use]
     pub fn schedule(&self, queue: &str, origin: &str, wait_for_worker: Millis) -> Value {
         let (label, value) = SOURCE_LABEL;
@@ -247,7 +251,7 @@ impl Job {
     }
 }
 
-/// Cuts at a letter boundary and marks the cut.
+/// Truncates `text` at a character boundary, and adds an ellipsis.
 fn shorten(text: &str, max: usize) -> String {
     if text.len() <= max {
         return text.to_owned();

@@ -1,42 +1,40 @@
-//! One line of a crontab, taken apart as Debian's cron and cronie do.
-//!
-//! Callers: `crontab`, `provider::crontab`. Pure.
+//! Parses one crontab line as Debian's cron and cronie do. It does no I/O.
 
 use super::Flavour;
 use super::fields::{ALIASES, looks_like_field};
 
-/// What a line is.
+/// A classified crontab line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line<'a> {
-    /// Nothing, or a comment.
+    /// A blank line or a comment.
     Empty,
-    /// `NAME=value`.
+    /// A variable assignment, `NAME=value`.
     Setting(Setting<'a>),
-    /// Time fields, perhaps a user, and a command: all in one text, the blanks in front removed.
+    /// A job line: time fields, an optional user, and a command. These parts are not split yet.
     Job {
-        /// A `-` stood in front of them (cronie: do not log).
+        /// Whether the line starts with `-`, which tells cronie not to log the job.
         quiet: bool,
-        /// The rest.
+        /// The line without leading blanks and without the `-`.
         text: &'a str,
     },
-    /// Neither; the reason.
+    /// An invalid line, with the reason.
     Bad(String),
 }
 
-/// `NAME=value`, either side in matching quotes or bare.
+/// A variable assignment, `NAME=value`. Either side may be quoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting<'a> {
     /// Name, without quotes.
     pub name: &'a str,
-    /// Value, without quotes or else without the blanks around it.
+    /// The value, without its quotes or surrounding blanks.
     pub value: &'a str,
-    /// Whether the value stood in quotes.
+    /// Whether the value was quoted.
     pub(super) quoted: bool,
 }
 
 pub(super) const BLANKS: [char; 2] = [' ', '\t'];
 
-/// Takes a line apart; `text` has no line end.
+/// Parses one line. `text` must not include the line ending.
 pub fn read(text: &str) -> Line<'_> {
     let text = text.trim_start_matches(BLANKS);
     if text.is_empty() || text.starts_with('#') {
@@ -61,7 +59,7 @@ pub fn read(text: &str) -> Line<'_> {
     }
 }
 
-/// The first word and what follows it without the blanks between.
+/// Splits `text` into its first word and the rest, dropping the blanks between them.
 pub fn split_word(text: &str) -> (&str, &str) {
     match text.find(BLANKS) {
         Some(end) => {
@@ -95,13 +93,13 @@ fn setting(text: &str) -> Option<Setting<'_>> {
     })
 }
 
-/// What stands in the quotes with which the text begins, and what follows them.
+/// If `text` starts with a quote, returns the quoted part and the text after it.
 fn quoted(text: &str) -> Option<(&str, &str)> {
     let quote = text.chars().next().filter(|c| matches!(c, '"' | '\''))?;
     text.get(1..)?.split_once(quote)
 }
 
-/// A setting that cron takes and nobody means.
+/// Explains why an assignment is rejected, if cron would accept it but it is clearly a mistake.
 fn why_refused(setting: Setting<'_>) -> Option<String> {
     let Setting { name, value, .. } = setting;
     if name.is_empty() {
@@ -110,7 +108,8 @@ fn why_refused(setting: Setting<'_>) -> Option<String> {
     if setting.quoted {
         return None;
     }
-    // `CRON_TZ=Asia/Tokyo 0 6 * * * /bin/report`, with the zone and without it.
+    // Detect a job on the same line, as in `CRON_TZ=Asia/Tokyo 0 6 * * * /bin/report`, with or without a value before
+    // it.
     let (_, rest) = split_word(value);
     (holds_job(value) || holds_job(rest)).then(|| {
         format!(
@@ -119,7 +118,7 @@ fn why_refused(setting: Setting<'_>) -> Option<String> {
     })
 }
 
-/// Whether a text is time fields with a command behind them.
+/// Whether `text` consists of time fields followed by a command.
 fn holds_job(text: &str) -> bool {
     if let Some(alias) = text.strip_prefix('@') {
         let (word, rest) = split_word(alias);
@@ -138,7 +137,8 @@ fn begins_like_setting(text: &str) -> bool {
         && after.trim_start_matches(BLANKS).starts_with('=')
 }
 
-/// Splits at the first bare `%`: the command, and the input with later `%` as line ends. `\%` is a percent sign.
+/// Splits at the first unescaped `%` into the command and its standard input. Later `%` signs become newlines, and `\%`
+/// is a literal percent sign.
 pub(super) fn percent(text: &str, flavour: Flavour) -> (String, Option<String>) {
     let mut command = String::new();
     let mut stdin = None;
@@ -151,7 +151,7 @@ pub(super) fn percent(text: &str, flavour: Flavour) -> (String, Option<String>) 
             }
             '\\' => match letters.next() {
                 Some('%') => command.push('%'),
-                // Debian's cron makes one of two before the shell sees them.
+                // Debian's cron turns two backslashes into one before the shell sees them.
                 Some('\\') if flavour == Flavour::Debian => command.push('\\'),
                 next => command.extend(std::iter::once(c).chain(next)),
             },
@@ -173,14 +173,14 @@ fn input(text: &str) -> String {
     input
 }
 
-/// Debian's cron trims a value once more when its quotes are gone: blanks at the end, then a second pair of quotes.
+/// Trims an unquoted value again, as Debian's cron does: first trailing blanks, then a second pair of quotes.
 pub(super) fn as_debian(value: &str) -> &str {
     let value = value.trim_end_matches(BLANKS);
     let within = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     within('"').or(within('\'')).unwrap_or(value)
 }
 
-/// Whether a quote is open at the end of a command: cut there, a shell cannot run it.
+/// Whether a command ends inside an open quote, so that a shell cannot run it.
 pub(super) fn ends_in_quotes(command: &str) -> bool {
     let mut open = None;
     let mut letters = command.chars();

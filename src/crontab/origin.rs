@@ -1,8 +1,7 @@
-//! Which schedules a crontab has already, and what is new in it or gone from it.
+//! Matches a crontab's jobs with the schedules from earlier imports, and names the new ones. It does no I/O.
 //!
-//! Callers: `cli::import`. Pure.
-//! An **origin** is where jobs come from: a machine and a file, a directory or a user. It is a label of every imported
-//! schedule, and part of the ids, so equal lines of two machines are two schedules.
+//! An **origin** is where jobs come from: a machine, and a file, directory or user on it. It is a label on every
+//! imported schedule and an input to its id, so identical lines on two machines become two schedules.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +10,24 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Dialect, Flavour, Job, fields};
 
-/// Longest part of an id that comes from the command.
+/// Maximum length of the part of a schedule id that comes from the command.
 const SLUG_MAX: usize = 40;
 
-/// A schedule that an earlier import of the origin left.
+/// A schedule that an earlier import of the same origin created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
     pub schedule_id: String,
     pub queue: String,
-    /// Its expression.
+    /// The schedule's cron expression.
     pub cron: String,
-    /// The reason of its pause, while it is paused.
+    /// The pause reason, if the schedule is paused.
     pub paused_for: Option<String>,
-    /// Its payload, as [`Job::payload`] wrote it.
+    /// The schedule's payload, as [`Job::payload`] wrote it.
     pub payload: Value,
 }
 
-/// What is run, and as whom. The time, the zone and the settings may change, and it stays the same job.
+/// The user, command and standard input that identify a job. Its times, time zone and variables may change between
+/// imports.
 type Work<'a> = (Option<&'a str>, &'a str, Option<&'a str>);
 
 impl Known {
@@ -40,13 +40,14 @@ impl Known {
         )
     }
 
-    /// See [`Job::loose_command`].
+    /// The command in a normalised form for matching; see [`Job::loose_command`].
     pub fn loose_command(&self) -> String {
         let (_, command, stdin) = self.work();
         loose(command.strip_prefix("-n ").unwrap_or(command), stdin)
     }
 
-    /// Whether its time and user are those of the job, for a schedule that has them as the line was written.
+    /// Whether this schedule has the same times and user as `job`. It expects the schedule to hold the line's original,
+    /// untranslated expression.
     pub fn is_line_of(&self, job: &Job, flavour: Flavour) -> bool {
         let line = format!("{} command", self.cron);
         let time = fields::split(&line, Dialect::Unix, flavour);
@@ -62,7 +63,8 @@ fn loose(command: &str, stdin: Option<&str>) -> String {
 }
 
 impl Job {
-    /// The command and its input without backslashes, which versions of the importer have read differently.
+    /// The command and its input, normalised for matching. Backslashes are removed, because versions of the importer
+    /// have read them differently.
     pub fn loose_command(&self) -> String {
         loose(&self.command, self.stdin.as_deref())
     }
@@ -72,10 +74,10 @@ impl Job {
     }
 }
 
-/// Gives the jobs of an origin their names.
+/// Assigns schedule ids to the jobs of one origin.
 ///
-/// A job keeps the schedule with its work and its expression; else the one with its work, if there is no other candidate on
-/// either side. All others get names of their own.
+/// A job reuses the existing schedule with the same user, command, input and expression. Failing that, it reuses one
+/// that differs only in the expression, if the match is unambiguous. All other jobs get new ids.
 pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
     let mut left: Vec<&Known> = known.iter().collect();
     let mut named = vec![false; jobs.len()];
@@ -109,7 +111,8 @@ pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
     }
 }
 
-/// The program's name and a hash of the work and its origin; a number where that is taken.
+/// Generates a schedule id from the program's name and a hash of the job and its origin. Appends a number if the id is
+/// taken.
 fn fresh(job: &Job, origin: &str, taken: &BTreeSet<String>) -> String {
     let (user, command, stdin) = job.work();
     let id = schedule_id(
@@ -130,7 +133,7 @@ fn fresh(job: &Job, origin: &str, taken: &BTreeSet<String>) -> String {
     numbered
 }
 
-/// Never an argument, which may be a secret.
+/// Extracts the program's name from a command. Arguments are never used, because they may contain secrets.
 fn program(command: &str) -> &str {
     let command = match command.strip_prefix("cd ").and_then(|c| c.split_once("&&")) {
         Some((_, after)) => after,
@@ -141,7 +144,7 @@ fn program(command: &str) -> &str {
     program.rsplit('/').next().unwrap_or(program)
 }
 
-/// A readable name in `a-z0-9` and hyphens, and a hash of all that makes the job this one.
+/// Builds a schedule id from `name`, reduced to `a-z0-9` and hyphens, and a hash of `identity`.
 pub fn schedule_id(name: &str, identity: &[&str]) -> String {
     let mut out = String::new();
     for c in name.chars().take(SLUG_MAX) {

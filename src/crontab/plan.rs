@@ -1,6 +1,5 @@
-//! From lines to schedules: what the file is, and the settings in force.
-//!
-//! Callers: `cli::import`. Pure.
+//! Parses a whole crontab into jobs. It detects the file's format, and tracks the variables that apply to each line. It
+//! does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +7,14 @@ use super::line::{BLANKS, Line, Setting, as_debian, ends_in_quotes, percent, rea
 use super::user::{Place, begins_with_user, column, is_user, place};
 use super::{Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, fields, foreign};
 
-/// What cronie looks for programs in; the worker has Debian's shorter one.
+/// cronie's default `PATH`. The worker defaults to Debian's shorter one.
 const PATH_OF_CRONIE: &str = "/usr/bin:/bin:/usr/sbin:/sbin";
-/// Longest delay that cronie takes, in minutes.
+/// Maximum `RANDOM_DELAY` that cronie accepts, in minutes.
 const RANDOM_DELAY_MAX: u32 = 1_440;
 
-/// Reads a whole crontab.
+/// Parses a whole crontab.
 ///
-/// Never fails: what cannot be taken is in [`Plan::refusals`]. `check` is asked at most once per line.
+/// It never fails: rejected lines are listed in [`Plan::refusals`]. `check` is called at most once per line.
 #[must_use]
 pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
     let decoded = punctual_base::text::to_utf8(file);
@@ -24,7 +23,7 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
         Some(body) => (true, body),
         None => (false, file),
     };
-    // An empty file has no line, a mark alone has one.
+    // An empty file has no lines, but a file with only a byte order mark has one.
     let lines = || lines(body).take(if file.is_empty() { 0 } else { usize::MAX });
     let texts: Vec<Result<&str, String>> = match &decoded {
         Ok(_) => lines().map(text).collect(),
@@ -54,13 +53,13 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
     reader.plan
 }
 
-/// The lines; a file that ends with a line end has none after it.
+/// Splits a file into lines. A final newline does not start another line.
 fn lines(file: &[u8]) -> impl Iterator<Item = &[u8]> {
     let body = file.strip_suffix(b"\n").unwrap_or(file);
     body.split(|b| *b == b'\n')
 }
 
-/// A line as text, without the carriage return at its end.
+/// Decodes a line as UTF-8, without its trailing carriage return.
 fn text(line: &[u8]) -> Result<&str, String> {
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     if line.contains(&b'\r') {
@@ -71,7 +70,7 @@ fn text(line: &[u8]) -> Result<&str, String> {
         );
     }
     if line.trim_ascii_start().starts_with(b"#") {
-        // A comment in another encoding says nothing to cron either.
+        // A comment may have any encoding, because cron ignores it too.
         return Ok(std::str::from_utf8(line).unwrap_or("#"));
     }
     match std::str::from_utf8(line) {
@@ -94,7 +93,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Looks at the file as a whole first.
+    /// Creates the parser. It first scans the whole file to detect the user column and the cron implementation.
     fn new(
         lines: &[Result<&'a str, String>],
         options: &'a Options<'a>,
@@ -102,7 +101,7 @@ impl<'a> Reader<'a> {
     ) -> Self {
         let texts = || lines.iter().filter_map(|l| l.as_ref().ok().copied());
         let place = place(options.path);
-        // The flavour changes no place of a word.
+        // Either flavour works here, because both split a line into the same words.
         let after_time = |text: &'a str| fields::split(text, options.dialect, Flavour::Cronie).ok();
         let (user_column, user_column_reason) = column(
             options.user_column,
@@ -222,7 +221,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The zone of the times: cronie's setting, or the one that was given.
+    /// Returns the time zone for the current line: `CRON_TZ` under cronie, or else the zone from the options.
     fn zone(&self) -> String {
         let of_file = self.env.get("CRON_TZ").filter(|v| !v.is_empty());
         match of_file.filter(|_| self.plan.flavour == Flavour::Cronie) {
@@ -260,7 +259,7 @@ impl<'a> Reader<'a> {
         let (mail_only_on_failure, rest) = self.flags(rest, &mut notes)?;
         let (command, stdin) = match self.options.dialect {
             Dialect::Unix => percent(rest, self.plan.flavour),
-            // To other programs % is a letter like others.
+            // In the other dialects, `%` is an ordinary character.
             _ => (rest.trim_end().to_owned(), None),
         };
         if command.is_empty() {
@@ -297,7 +296,7 @@ impl<'a> Reader<'a> {
         Ok(job)
     }
 
-    /// Takes the user off a command, where there is one.
+    /// Splits the user column from the command, if the file has such a column.
     fn user<'t>(
         &self,
         rest: &'t str,
@@ -333,7 +332,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Takes off the options that some crons read in front of a command, and says whether `-n` was there.
+    /// Strips the options that some cron implementations accept before the command. Returns whether `-n` was present,
+    /// and the command.
     fn flags<'t>(&self, rest: &'t str, notes: &mut Vec<String>) -> Result<(bool, &'t str), String> {
         let (word, command) = split_word(rest);
         if !word.starts_with('-') {

@@ -1,4 +1,4 @@
-//! Tests of the crontab reader.
+//! Tests the crontab parser.
 
 mod cases;
 mod origins;

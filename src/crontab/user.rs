@@ -1,24 +1,24 @@
-//! Whether a user stands before each command.
+//! Detects whether a crontab has a user column, from its path, its job lines and its comments. If these are not
+//! conclusive, the result is "unknown". It does no I/O.
 //!
-//! Callers: `crontab::plan`. Pure. Invariant: this machine's users are not asked, because the file may come from another
-//! one. The path, the lines and the comments decide; where they do not, the answer is that nobody can tell.
+//! Invariant: this machine's user accounts are never consulted, because the file may come from another machine.
 
 use super::UserColumn;
 use super::fields::looks_like_field;
 use super::line::split_word;
 
-/// Where a crontab comes from, by its path.
+/// The kind of crontab that a file's path indicates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// `/etc/crontab`, or a file in `cron.d`: a user stands in each line.
+    /// `/etc/crontab`, or a file in `cron.d`. Each line has a user column.
     System,
-    /// A file in the spool, which has the name of its user.
+    /// A user's crontab in cron's spool directory. The file is named after the user.
     Spool(String),
-    /// Anywhere else.
+    /// Any other path, or none.
     Other,
 }
 
-/// Directories of crontabs that are called like their users.
+/// Spool directories, in which each crontab is named after its user.
 const SPOOLS: [&str; 5] = [
     "spool/cron/crontabs",
     "spool/cron/tabs",
@@ -44,7 +44,7 @@ pub(super) fn place(path: Option<&str>) -> Place {
     }
 }
 
-/// What can be a user's name.
+/// Whether `word` is a valid user name.
 pub(super) fn is_user(word: &str) -> bool {
     let bytes = word.strip_suffix('$').unwrap_or(word).as_bytes();
     let first = bytes
@@ -57,7 +57,7 @@ pub(super) fn is_user(word: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(b))
 }
 
-/// Users that many systems have and that no program is called like.
+/// Common user names that are not also program names.
 const USERS: &str = "root toor nobody daemon operator www-data www apache wwwrun news irc list gnats ubuntu debian pi ec2-user \
     vagrant Debian-exim debian-spamd amanda amavis backuppc bacula clamav cyrus jenkins mailman munin nagios oracle postgres \
     redmine smmsp tomcat vmail zabbix _www";
@@ -93,18 +93,18 @@ const PROGRAMS: &str = "[ [[ acme.sh adjkerntz aide amixer ansible ansible-playb
     wget while who whois wp wp-cli xargs xh xmllint xrandr xset xsltproc xvfb-run xz yarn youtube-dl yt-dlp yum zcat \
     zenity zfs zfs-auto-snapshot zip zipinfo zpool zsh zypper";
 
-/// What often follows the name of a program, and is not a program itself.
+/// Common subcommands, which follow a program's name but are not programs themselves.
 const SUBCOMMANDS: &str = "all build check clean cleanup clear crawl create cron daily delete deploy export fetch generate hourly \
     index list migrate monthly notify process prune publish pull push queue refresh reindex reload remove renew report \
     restart rotate run scan schedule send start status stop update upgrade weekly";
 
-/// Directories that stand alone as an argument.
+/// Top-level directories that often appear as a command's argument.
 const DIRECTORIES: &str = "boot data dev etc home media mnt opt root srv tmp usr var www";
 
-/// Endings of files that nobody runs.
+/// Extensions of data files, which are not executable.
 const DATA: &str = "avi bak cfg conf csv db gz html ini jpg js json log mp3 mp4 ogg png sql tar txt wav xml yaml yml zip";
 
-/// Programs that are also users whose commands stand in system crontabs.
+/// Program names that are also common user names in system crontabs.
 const BOTH: &str = "ansible borg certbot composer fetchmail flask git gitea gunicorn influx jupyter mongo monit mysql node ntpd pm2 \
     prefect sanoid spamassassin syncthing terraform";
 
@@ -112,14 +112,14 @@ fn listed(list: &str, word: &str) -> bool {
     list.split_ascii_whitespace().any(|w| w == word)
 }
 
-/// A program of the list, in any version, or a script.
+/// Whether `word` is a script, or one of `PROGRAMS` with an optional version suffix.
 fn is_program(word: &str) -> bool {
     let name = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     let ending = word.rsplit_once('.').map_or("", |(_, ending)| ending);
     listed(PROGRAMS, word) || listed(PROGRAMS, name) || listed("bash js php pl py rb sh", ending)
 }
 
-/// What the first word after the time fields is.
+/// The role of the first word after the time fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum First {
     User,
@@ -127,7 +127,7 @@ enum First {
     Unknown,
 }
 
-/// Whether a user stands before the command for certain.
+/// Whether the text after the time fields definitely starts with a user name.
 pub(super) fn begins_with_user(rest: &str) -> bool {
     first(rest) == First::User
 }
@@ -144,7 +144,8 @@ fn first(rest: &str) -> First {
     if !is_user(word) || is_program || !begins_command(command) {
         return First::Program;
     }
-    // `cricket test -x …` and `deploy cd /srv && …`: nothing takes these as arguments.
+    // In `cricket test -x …` or `deploy cd /srv && …`, the first word must be a user, because no program takes such
+    // arguments.
     let (next, after) = split_word(more);
     let test = matches!(next, "[" | "[[") || (next == "test" && after.starts_with('-'));
     if test || (next == "cd" && !after.is_empty()) || is_own_program(word, next) {
@@ -156,7 +157,8 @@ fn first(rest: &str) -> First {
     }
 }
 
-/// `billing billing import` and `billing /usr/bin/billing-daily`: a package has a user for its own programs.
+/// Whether `program` is named after `user`, as in `billing /usr/bin/billing-daily`. Packages often have their own user
+/// for their programs.
 fn is_own_program(user: &str, program: &str) -> bool {
     let installed = ["bin", "sbin", "lib", "libexec", "share"];
     let is_installed =
@@ -167,7 +169,8 @@ fn is_own_program(user: &str, program: &str) -> bool {
 /// Whether a text can be a command, and not only the arguments of one.
 fn begins_command(text: &str) -> bool {
     let (word, _) = split_word(text);
-    // `"/opt/my tool" --all`, but not `notify "hello"`.
+    // A quoted word counts as a program only if it is a path: `"/opt/my tool" --all`, but not the argument in
+    // `notify "hello"`.
     let word = word
         .strip_prefix(['"', '\''])
         .filter(|w| w.starts_with('/'))
@@ -176,7 +179,7 @@ fn begins_command(text: &str) -> bool {
         return false;
     }
     let name = word.rsplit('/').next().unwrap_or(word);
-    // `backup /home` and `aplay bell.wav`.
+    // Directories and data files are arguments, as in `backup /home` and `aplay bell.wav`.
     let directory = name.is_empty()
         || word
             .strip_prefix('/')
@@ -187,7 +190,8 @@ fn begins_command(text: &str) -> bool {
     !word.contains("://") && !directory && !data
 }
 
-/// What a comment says: the headings of the columns, or that `crontab -l` wrote the file.
+/// Returns whether a comment indicates a user column, or `None` if it gives no clue. It recognises column headings and
+/// the standard crontab headers.
 fn heading(comment: &str) -> Option<bool> {
     let lower = comment.to_ascii_lowercase();
     let marks = [
@@ -209,7 +213,7 @@ fn heading(comment: &str) -> Option<bool> {
         .iter()
         .position(|w| w.starts_with("command") || *w == "cmd")?;
     let before = words.get(..command)?;
-    // Five columns, perhaps written in two words each.
+    // The heading must name the five time fields before the command, with one or two words each.
     if !(5..=12).contains(&before.len()) {
         return None;
     }
@@ -232,7 +236,8 @@ fn heading(comment: &str) -> Option<bool> {
     (is_user || is_weekday).then_some(is_user)
 }
 
-/// Decides from the path, then from what stands after the time fields of every job, then from the comments.
+/// Decides whether the file has a user column, and gives the reason. It checks the path first, then the job lines, then
+/// the comments.
 pub(super) fn column<'a>(
     wish: UserColumn,
     place: &Place,
@@ -271,7 +276,7 @@ pub(super) fn column<'a>(
     if found.contains(&First::User) {
         return (Some(true), "a user name comes before the commands");
     }
-    // Templates name the column in files that have none, so the commands must look like some too.
+    // A comment copied from a template may name a user column that the file lacks, so the job lines must fit it too.
     match comments.filter_map(heading).last() {
         Some(true) if have_commands => (Some(true), "a comment names the user column"),
         Some(false) => (Some(false), "a comment says so"),

@@ -1,8 +1,7 @@
-//! Whole crontabs and what becomes of each line: `tests/fixtures/crontab/cases.jsonl`.
+//! Tests whole crontabs against the expected results in `tests/fixtures/crontab/cases.jsonl`.
 //!
-//! A case names the jobs and the refusals of its text, all of them. Of a job it says what matters; of a refusal, a part of the
-//! reason. Timers of systemd, Kubernetes and EventBridge have no cases: they are no crontabs, and are refused
-//! (`what_is_no_crontab_is_refused`).
+//! Each case lists all its jobs and rejected lines, with the relevant fields of each job and part of each rejection's
+//! reason. Files for systemd, Kubernetes and EventBridge have no cases here; see `other_file_formats_are_rejected`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -25,7 +24,7 @@ fn cases() -> Vec<Value> {
         .collect()
 }
 
-/// Judges as `import crontab` does.
+/// Calls `read` with the same expression check that `import crontab` uses.
 fn with_calendar<T>(read: impl FnOnce(&Check<'_>) -> T) -> T {
     let zones = ZoneData::bundled();
     read(&|cron, zone| {
@@ -61,7 +60,7 @@ fn read_case(case: &Value, check: &Check<'_>) -> Plan {
     plan(case["text"].as_str().unwrap().as_bytes(), &options, check)
 }
 
-/// What a job has where the case names something.
+/// Returns the job's actual value for a field that a test case names.
 fn found(job: &Job, name: &str, value: &Value) -> Value {
     match name {
         "line" => json!(job.line),
@@ -85,7 +84,7 @@ fn found(job: &Job, name: &str, value: &Value) -> Value {
     }
 }
 
-/// What is not as the case says.
+/// Lists the differences between a case's expected and actual results.
 fn differences(case: &Value, plan: &Plan) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut same = |what: String, found: Value, wanted: &Value| {
@@ -168,8 +167,8 @@ fn what_is_no_crontab_is_refused() {
     }
 }
 
-/// The real `crontab` of Debian takes what is taken here as its own. Not every `crontab` has `-n`, and cronie's means something
-/// else, so the program is known by its package.
+/// Debian's real `crontab` must accept the lines that this parser accepts for Debian. The program is identified by its
+/// package, because other versions lack `-n` or, like cronie, give it another meaning.
 #[test]
 fn debians_cron_takes_the_same_lines() {
     let program = "/usr/bin/crontab";
@@ -201,7 +200,7 @@ fn debians_cron_takes_the_same_lines() {
     }
 }
 
-/// Lines of pieces that mean something to some cron, and bytes that mean nothing.
+/// Generates files from fragments of cron syntax, mixed with random bytes.
 fn any_file() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop::sample::select(vec![
         "*",

@@ -1,8 +1,9 @@
-//! Names of imported schedules, over several imports.
+//! Tests how imported schedules keep their ids across repeated imports.
 
 use super::*;
 
-/// Imports a text over what is there: the names of its jobs in order, what is there then, and what is gone from the text.
+/// Imports `text` on top of the `known` schedules. Returns the jobs' ids in order, all schedules afterwards, and the
+/// ids that are no longer in the text.
 fn import(text: &str, origin: &str, known: &[Known]) -> (Vec<String>, Vec<Known>, Vec<String>) {
     let mut plan = read_with(text, UserColumn::No, None);
     let mut jobs: Vec<&mut Job> = plan.jobs.iter_mut().collect();
@@ -78,10 +79,10 @@ fn an_edited_time_keeps_its_schedule_when_it_is_the_only_candidate() {
     assert_eq!((again, gone.len()), (ids, 0));
 
     let (ids, known, _) = import("0 1 * * * a\n0 2 * * * a\n", "o", &[]);
-    // One of two is edited: the other one is itself.
+    // If only one of two lines is edited, the other matches exactly, so both keep their ids.
     let (again, _, gone) = import("0 1 * * * a\n0 5 * * * a\n", "o", &known);
     assert_eq!((again, gone.len()), (ids.clone(), 0));
-    // Both are: nobody can tell which is which.
+    // If both lines are edited, the match is ambiguous, so both get new ids.
     let (again, _, gone) = import("0 4 * * * a\n0 5 * * * a\n", "o", &known);
     assert!(again.iter().all(|id| !ids.contains(id)), "{again:?}");
     assert_eq!(gone, ids);
