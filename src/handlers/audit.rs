@@ -1,4 +1,4 @@
-//! The audit log: who changed what, and why.
+//! Handles the endpoints that list audit records and their hash chain.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use punctual_validate::convert::audit::{OBJECTS, audit_out, link_out, parts_of};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// Owner of records about the cluster, tenants, queues and kinds.
+/// The tenant number under which records about the cluster, tenants, queues and kinds are stored.
 const NOBODY: TenantNo = TenantNo(0);
 
 #[must_use]
@@ -53,7 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What a record must be about to be listed.
+/// Selects the audit records to list.
 struct Filter {
     tenant: Option<String>,
     objects: Option<Vec<&'static str>>,
@@ -116,7 +116,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &page.await?)
 }
 
-/// Whose records are looked through. What is done to a tenant itself is filed under nobody.
+/// The tenant numbers whose records are searched. Changes to a tenant itself are stored under [`NO_TENANT`].
 fn owners(api: &Api, listing: &Listing, tenant: Option<&str>) -> Result<Vec<TenantNo>, Error> {
     let wanted = tenant
         .map(TenantId::new)

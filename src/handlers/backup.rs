@@ -1,10 +1,10 @@
-//! The calls that send a backup, and the log that leads to it.
+//! Handles the endpoints that download a backup and Raft log entries. A backup is the whole state at one log entry, and
+//! any node can send one while it keeps working.
 //!
-//! Purpose: the whole state at one entry, from any node, while work goes on. Callers: the table of calls.
 //! Invariants:
-//! 1. It holds every write that was acknowledged before the call.
-//! 2. What it keeps on the disk (files that the store would have deleted) goes with the call, and the call ends: by its last
-//!    byte, by its caller's end, or because it is read too slowly.
+//! 1. A backup contains every write that was acknowledged before the request.
+//! 2. The files that a backup keeps on disk are released when the request ends. It always ends: by completing, by a
+//!    disconnect, or because the client reads too slowly.
 
 use std::io;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use punctual_state::replica::token_of;
 use punctual_state::resident::Resident;
 use punctual_validate::problem::{Code, Error};
 
-/// Pieces that are read ahead of the connection.
+/// Number of chunks that are read ahead of the connection.
 const AHEAD: usize = 2;
-/// How fast one is read at least, on average after its first minute.
+/// Minimum average download speed of a backup, after its first minute.
 const BYTES_A_SECOND: u64 = 1 << 20;
 const LEAST_TIME: Duration = Duration::from_secs(60);
-/// When to ask again while others are on their way.
+/// The `Retry-After` delay while the node is sending the maximum number of backups.
 const PAUSE: Millis = Millis::secs(30);
 const TAR: &str = "application/x-tar";
 const BYTES: &str = "application/octet-stream";
@@ -122,7 +122,7 @@ fn pack(api: &Api) -> Result<Packing, Fault> {
     Ok(Packing::new(checkpoint, about))
 }
 
-/// Reads and sends piece by piece, until the end or until nobody takes them any more.
+/// Reads and sends the archive in chunks, until it ends or the client disconnects.
 async fn send(api: &Api, mut packing: Packing, sender: Sender<io::Result<Bytes>>) {
     loop {
         let read = blocking(api.runtime.as_ref(), move || {

@@ -1,4 +1,4 @@
-//! The result of scheduled backups, for the endpoint, the overview and metrics.
+//! Reports the results of scheduled backups, for the status endpoint, the overview and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! Endpoints that create and steer batches. Members are submitted like other executions, with the parameter `batch`.
+//! Handles the endpoints that create, seal, cancel and retry batches. Members are submitted like other executions, with
+//! the parameter `batch`.
 
 mod read;
 
@@ -75,14 +76,14 @@ fn named(api: &Api, call: &Call) -> Result<JobBatch, Error> {
     actions::batches::visible_batch(api, call, &call.tenant()?, call.part("batch"))
 }
 
-/// The response to a write: the batch that its outcome names, as it is now.
+/// Builds the response to a write: the current state of the batch that the outcome names.
 fn reply(api: &Api, call: &Call, status: u16, done: &Done) -> Result<Reply, Error> {
     let (tenant, (written, id)) = (call.tenant()?, submitted(done)?);
     let reader = api.state(call);
     let row = reader.batch(tenant_no(&reader, &tenant)?, &id)?;
     drop(reader);
     let mut shown = row.map(|row| batch_out(&row, &tenant)).unwrap_or_else(|| {
-        // A retried run on every host gets its batch when it starts.
+        // When a run on every host is retried, its batch does not exist until the run starts.
         let mut coming = wire::Batch::default();
         coming.tenant = tenant.to_string();
         BatchState::Running.as_str().clone_into(&mut coming.state);

@@ -1,4 +1,5 @@
-//! Calls about brakes. Each lies under the path of what it watches, so it needs no name and no rights of its own.
+//! Handles the endpoints for circuit breakers, which the API calls brakes. A breaker's path is below that of its queue,
+//! kind or key, so it needs no name or permissions of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What the path names.
+/// The queue, kind or concurrency key that the path names.
 fn scope_of(call: &Call) -> Result<BrakeScope, Error> {
     if call.path.contains_key("kind") {
         return kind_name(call).map(BrakeScope::Kind);
@@ -78,7 +79,7 @@ fn shown(api: &Api, call: &Call, scope: &BrakeScope) -> (wire::Brake, Revision) 
 
 fn shown_of(call: &Call, scope: &BrakeScope, row: Option<&Brake>) -> (wire::Brake, Revision) {
     let rights = &call.rights;
-    // The webhook of a queue's brake is not for the tenants that use the queue.
+    // Hide the webhook of a queue's circuit breaker from the tenants that use the queue.
     let is_own = match scope {
         BrakeScope::Key { .. } => rights.reaches_all_queues(),
         _ => rights.is_whole(),

@@ -1,4 +1,4 @@
-//! Calls about named calendars.
+//! Handles the endpoints that create, read, list and delete calendars.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ fn name(call: &Call) -> Result<CalendarId, Error> {
         .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
 }
 
-/// A definition with what has to be read for it; written out after the memory is let go.
+/// A calendar version with its status, copied so that it can be formatted after the state lock is released.
 struct Found {
     id: CalendarId,
     version: CalendarVersion,
@@ -121,7 +121,8 @@ fn latest(
     Ok((found.shown(call), revision))
 }
 
-/// For a repeat: the version that it wrote, or its definition alone when that is not kept any more.
+/// The response to a replayed request: the version that it wrote, or only the definition if that version is no longer
+/// stored.
 fn as_written(
     api: &Api,
     call: &Call,

@@ -1,4 +1,4 @@
-//! Endpoints for channels: define, read, list, delete and test them.
+//! Handles the endpoints that define, read, list, delete and test notification channels.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
 
 /// How long a test message waits for a node to take it.
 const TEST_START: Millis = Millis::secs(10);
-/// How long a test waits in all. A delivery times out sooner than the rest of this.
+/// Total time that a test waits. It exceeds [`TEST_START`] plus the timeout of a delivery.
 const TEST_WAIT: Millis = Millis::secs(28);
 const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the tenant nor the queue named default is paused";
 
@@ -266,7 +266,8 @@ async fn wait_for_test(
     })
 }
 
-/// The channels that cannot deliver, for the overview. `ConcernObject` is released, so they count as problems of the cluster.
+/// Lists the channels that cannot deliver, for the overview. They count as cluster problems, because the released enum
+/// `ConcernObject` cannot gain a variant.
 pub(super) fn concerns(api: &Api, rights: &Rights) -> Vec<Concern> {
     let (now, state) = (api.leader.now(), api.replica.resident());
     let mut all = Vec::new();

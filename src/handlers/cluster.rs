@@ -1,4 +1,4 @@
-//! Calls about the cluster and its members.
+//! Handles the endpoints for the cluster's status, members, leadership, clock and pause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,12 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
-/// How long a joining node may take to get the log.
+/// How long a joining node may take to catch up with the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
-/// Age up to which it is shown what a node said of itself.
+/// A node's reported clock and feature level are shown only if the report is at most this old.
 const CLOCK_SHOWN: Millis = Millis::secs(10);
-/// How long the leader may take to follow a clock that was accepted.
+/// How long the leader may take to start using an accepted clock.
 const CLOCK_FOLLOWED: Duration = Duration::from_secs(10);
-/// How often what is waited for is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[must_use]
@@ -187,7 +186,7 @@ pub(super) fn clock(api: &Api) -> wire::LeaderClock {
 fn shown(api: &Api, call: &Call) -> wire::Cluster {
     let status = api.consensus.status();
     let leads = status.is_leader();
-    // The leader reads the memory itself: first what it says, then what is read here.
+    // Query the leader before taking the state lock, because the leader takes that lock too.
     let figures = match leads {
         true => api.leader.figures(),
         false => Vec::new(),
@@ -295,7 +294,7 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &member)
 }
 
-/// A dry run goes by the list of members, and asks no other node.
+/// The dry run of adding a member. It only checks the member list, and contacts no other node.
 fn would_add(
     api: &Api,
     node: u64,
@@ -396,7 +395,7 @@ async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Reply::json(200, &clock(&api));
     }
     api.leader.accept_clock();
-    // The leader takes office anew for it.
+    // The node repeats its start of leadership to adopt the clock, so wait until it is leading again.
     let accepted = tokio::time::timeout(CLOCK_FOLLOWED, async {
         while !(api.leader.clock().accepted && api.leader.in_office()) {
             tokio::time::sleep(LOOK_EVERY).await;

@@ -1,4 +1,5 @@
-//! Calls that replay or discard many dead letters: by id at once, by filter as an operation. Also a queue's limit on them.
+//! Handles the endpoints that replay or discard many dead letters, either by id or as a bulk operation with a filter.
+//! Also sets a queue's dead letter limit.
 
 use std::sync::Arc;
 

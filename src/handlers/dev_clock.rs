@@ -1,8 +1,10 @@
-//! The clock of `serve --dev --clock manual`, moved by hand.
+//! Advances the manual clock of `serve --dev --clock manual`, so that users can test a month of jobs in seconds.
 //!
-//! Purpose: people test in seconds what their jobs do in a month. A leap is like an outage of that length; a walk goes from one
-//! due time to the next, as time does, and stands still while somebody works.
-//! Invariant: the clock shows what the answer says, also when the caller has hung up or the wait is over.
+//! By default the clock jumps, which acts like an outage of that length. With `until_idle`, it steps from one due time
+//! to the next, and stops while workers are busy.
+//!
+//! Invariant: the clock does not move after the request ends, even if the client disconnects or the wait times out. So
+//! the response shows its real time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +22,11 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
-/// How long an answer waits for what became due.
+/// How long a request waits for the leader to process everything that became due.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// How long a walk goes on; clients often wait for a minute.
+/// Time limit for `until_idle`. Clients often time out after a minute.
 const WALK: Duration = Duration::from_secs(50);
-/// Nobody wants what is ready if no worker has taken it for so long.
+/// How long `until_idle` waits for a worker to claim a ready job.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
 #[must_use]
@@ -58,8 +60,8 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let now = wire::Instant(until);
         return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
     }
-    // What became due is there when the caller looks. Without a leader, or with more due than fits into the wait, the
-    // clock has moved all the same.
+    // Wait for due work, so that the caller sees it afterwards. The clock moves even if there is no leader or the wait
+    // times out.
     if body.until_idle.unwrap_or_default() {
         if let Ok(walked) = tokio::time::timeout(WALK, walk(&api, until)).await {
             walked?;
@@ -68,7 +70,7 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         clock.move_to(until);
         let _late = tokio::time::timeout(CATCH_UP, api.leader.caught_up(until.logged())).await;
     }
-    // A node that starts again knows the time from its log alone, so the log gets an entry that changes nothing else.
+    // A restarted node restores the time from its log, so write a no-op entry with the new time.
     let stamp = Envelope::leader(AdvanceWatermarks { levels: Vec::new() }.into());
     let _late = tokio::time::timeout(CATCH_UP, api.leader.submit(vec![stamp])).await;
     let now = clock.wall();
@@ -79,7 +81,7 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &answer)
 }
 
-/// Goes from one due time to the next, up to `until`, and stands still while somebody works.
+/// Steps the clock from one due time to the next, up to `until`. It stops while workers are busy.
 async fn walk(api: &Api, until: Timestamp) -> Result<(), Error> {
     let clock = api.runtime.clock();
     let mut patience = TAKEN_WITHIN;
@@ -108,9 +110,9 @@ fn first_lease_end(api: &Api) -> Option<Timestamp> {
         .min()
 }
 
-/// Whether an execution is with a worker, or may soon be because its queue has one; waits for the next change then. What nobody
-/// took within `patience` is not waited for again until somebody takes something. Workers that say nothing for as long as
-/// a lease lasts, in real time, are dead.
+/// Whether a job is running, or is ready in a queue that has a worker. If so, this waits for the next state change. If
+/// no worker claims a job within `patience`, ready jobs are ignored until a worker holds a lease again. A worker that
+/// is silent for a whole lease duration in real time counts as dead.
 async fn is_at_work(api: &Api, patience: &mut Duration) -> Result<bool, Error> {
     let index = api.consensus.applied(0).await?;
     let workers = api.leader.workers();

@@ -1,4 +1,4 @@
-//! Calls about executions.
+//! Handles the endpoints that submit, read, list, cancel and delete executions.
 
 mod again;
 mod batch;
@@ -181,7 +181,8 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(made_reply(&api, &call, &tenant, &done)?.warning_of(&warnings))
 }
 
-/// The answer to whatever made or found an execution: a new one as it was made, another as it is now.
+/// Builds the response to a submission or replay. It shows a new execution as created, and an existing one in its
+/// current state.
 fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<Reply, Error> {
     let (written, id) = submitted(done)?;
     let status = if written == Written::Existing {
@@ -189,7 +190,7 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
     } else {
         201
     };
-    // One that was there already may lie in a queue that the caller does not reach: reading it decides that.
+    // An existing execution is always read, because that checks whether the caller can access its queue.
     let reply = if written != Written::Existing && call.request.prefers("return=minimal") {
         let only = serde_json::json!({"execution_id": call.told_id(&id).unwrap_or_default()});
         Reply::json(status, &only)?.with("preference-applied", "return=minimal")
@@ -203,8 +204,8 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
         .replayed(done.is_replayed))
 }
 
-/// What the answer to a write shows. The execution may have ended and been deleted since: a repeat still gets its first
-/// answer.
+/// The execution to show in the response to a write. If it has since been deleted, only its id and tenant are shown, so
+/// that a retried request still succeeds.
 fn shown_after(
     api: &Api,
     call: &Call,
@@ -257,7 +258,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         if let Some(no) = is_open {
             api.leader.wait_final(no, id.clone(), wait).await?;
         }
-        // The wait was long enough for this node to have been deposed.
+        // This node may have lost leadership during the wait.
         api.consensus.read_barrier().await?;
     }
     let is_full = is_full && call.rights.sees_payloads();

@@ -1,4 +1,5 @@
-//! Calls that say why something waits. They ask the leader, because only it knows which workers there are.
+//! Handles the endpoints that explain why an execution, schedule or queue is waiting. They run on the leader, because
+//! only it tracks workers.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
-/// The rows: each call as a `GET`, and as a `POST` like other actions.
+/// Each endpoint accepts `GET`, and also `POST` like other actions.
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     let execution = Route::new(

@@ -1,4 +1,4 @@
-//! Calls about the change feed: its settings, a stream of server-sent events, and a long poll.
+//! Handles the endpoints of the change feed: its settings, a stream of server-sent events, and a long poll.
 
 mod consumer;
 
@@ -23,9 +23,9 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 const STREAM: &str = "text/event-stream";
-/// Longest silence of a stream.
+/// Maximum time between two messages of a stream.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// How long a stream waits for a reader that takes nothing.
+/// How long a stream waits for a client that has stopped reading.
 const UNREAD: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -121,7 +121,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn poll(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let wait = call.wait()?.to_duration();
     if !wait.is_zero() {
-        // A call that waits is brought to the leader, and has passed no barrier.
+        // Long polls go to the leader without a read barrier, so wait for one here.
         api.consensus.read_barrier().await?;
     }
     let size = call.number("page_size", &limits::PAGE_SIZE)?;
@@ -133,7 +133,7 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let is_head = call.request.method == "HEAD";
     let request_id = call.request.request_id.clone();
     let mut consumer = Consumer::new(Arc::clone(&api), call, defaults::PAGE_SIZE)?;
-    // Before the status is sent, so that it can be 410.
+    // Read the first page before sending the status, so that an expired position gets a 410.
     let first = consumer.next(Duration::ZERO).await?;
     if is_head {
         return Ok(Reply::raw(200, STREAM, Bytes::new()));
@@ -160,7 +160,7 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .with("x-accel-buffering", "no"))
 }
 
-/// Sends page after page, until nobody takes them.
+/// Sends pages of events until the client disconnects or stops reading.
 async fn send(
     api: &Api,
     consumer: &mut Consumer,
@@ -175,7 +175,8 @@ async fn send(
             text += &format!("id: {}\ndata: {data}\n\n", event.event_id);
         }
         if page.events.is_empty() {
-            // No message, but the reader's position moves: a narrow filter must not let it fall out of retention.
+            // Send the position even without events. Otherwise a client with a narrow filter would keep an old position
+            // until it expired.
             text = format!("id: {}\n\n", page.next);
         }
         if sender.send_timeout(Ok(text.into()), UNREAD).await.is_err() {
@@ -183,7 +184,7 @@ async fn send(
         }
         page = consumer.next(HEARTBEAT).await?;
         if page.events.is_empty() && !page.more {
-            // A node that is cut off must not pass for a quiet cluster.
+            // Check that this node is not partitioned, which would look like an idle cluster.
             api.consensus.read_barrier().await?;
         }
     }

@@ -1,7 +1,7 @@
-//! The forecast: how many occurrences become due in each of the coming minutes.
+//! Forecasts how many occurrences become due in each of the coming minutes.
 //!
-//! Invariant: schedules are read in the order of a hash of their names, so wherever a limit ends the reading, those read are a
-//! fair sample.
+//! Invariant: schedules are read in the order of a hash of their names, so they form a fair sample even if a limit
+//! stops the scan early.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 const MINUTE: Millis = Millis::minutes(1);
-/// So many are read however long it takes: fewer would say little.
+/// Minimum number of schedules to sample, even past the deadline. A smaller sample would be unreliable.
 const SAMPLE_MIN: u64 = 500;
 
 pub(super) fn route() -> Route {
@@ -95,7 +95,7 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
     })
 }
 
-/// The tenants that are meant and reached, each with the number of its schedules.
+/// The requested tenants that the caller can access, each with its number of schedules.
 fn tenants(api: &Api, call: &Call) -> Result<Vec<(TenantNo, u64)>, Error> {
     let (resident, only) = (api.replica.resident(), call.param("tenant")?);
     let is_meant =
@@ -118,7 +118,7 @@ fn tenants(api: &Api, call: &Call) -> Result<Vec<(TenantNo, u64)>, Error> {
     }
 }
 
-/// The schedules with the lowest hashes, lowest first.
+/// Samples the schedules whose names have the lowest hashes, in ascending order.
 fn sample(
     api: &Api,
     tenants: &[(TenantNo, u64)],
@@ -159,7 +159,7 @@ struct Load {
 }
 
 impl Load {
-    /// Adds a schedule, if it is meant and fires in these minutes.
+    /// Adds a schedule's occurrences, if it matches the filters and fires in the forecast period.
     fn read(
         &mut self,
         api: &Api,
@@ -208,7 +208,7 @@ impl Load {
         }))
     }
 
-    /// Adds the occurrences from `first` on, in one step a minute at most. Answers how many.
+    /// Adds the occurrences from `first` on, and returns their number. Takes at most one step per forecast minute.
     fn add(
         &mut self,
         rule: &Compiled,
@@ -223,7 +223,7 @@ impl Load {
         let end = self
             .start
             .plus(Millis::minutes(width::to_u64(self.minutes.len())));
-        // Jitter may bring the last one before the start here.
+        // Include the last occurrence before the period, because jitter may delay it into the period.
         let mut from = rule
             .prev(self.start)
             .map_or(self.start, |fire| fire.nominal)
@@ -238,7 +238,8 @@ impl Load {
         {
             from = minute_of(fire.nominal).plus(MINUTE);
             let count = rule.count(fire.nominal, from, left).n.max(1);
-            // Jitter ends before the next nominal time: only the last one of a minute can leave it.
+            // Jitter never passes the next scheduled time, so only a minute's last occurrence can move to a later
+            // minute.
             let last = if count > 1 {
                 rule.prev(from).unwrap_or(fire)
             } else {
@@ -250,7 +251,7 @@ impl Load {
         added
     }
 
-    /// Counts occurrences at an instant; answers 0 outside the minutes.
+    /// Adds `count` occurrences to the minute of `at`. Returns `count`, or 0 if `at` is outside the forecast period.
     fn count(&mut self, at: Timestamp, count: u64) -> u64 {
         let minute = self
             .minutes

@@ -1,4 +1,4 @@
-//! Endpoints that list and retire the hosts on which a tenant's schedules can run.
+//! Handles the endpoints that list and retire the hosts on which a tenant's schedules can run.
 //!
 //! A host has one row for the tenant's own workers and one for workers that serve all tenants. Responses join the two.
 
@@ -112,7 +112,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, name) = (call.tenant()?, call.part("host").to_owned());
     let purpose = api.purpose(&call, None)?;
-    // The record of a key belongs to the tenant that the command names, which is none for a shared host.
+    // An idempotency record is stored under the command's tenant, and a shared host has no tenant.
     for owner in [tenant.as_str(), ""] {
         if let Some(answer) = api.recall(purpose.key, owner)? {
             return Ok(deleted_reply(&Done::of(answer)?));
@@ -125,7 +125,7 @@ async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let rows = hosts.remove(&name).unwrap_or_default();
     let may_retire = |row: &&Host| row.tenant.is_some() || call.rights.reaches_all_tenants();
     let mut last = None;
-    // Only the last command has the key, so that a repeat after a failure in between finishes the work.
+    // Only the last command has the idempotency key, so that a retry after a partial failure finishes the work.
     let mut retired = rows.iter().filter(may_retire).peekable();
     while let Some(row) = retired.next() {
         let command = RetireHost {

@@ -1,4 +1,5 @@
-//! Calls about kinds. A kind is a word that schedules and executions carry; only its pause, throttle and brake are kept.
+//! Handles the endpoints that pause, resume and list job kinds. A kind is just a name on schedules and executions; only
+//! its pause, throttle and circuit breaker are stored.
 
 use std::sync::Arc;
 

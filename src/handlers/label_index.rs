@@ -1,4 +1,4 @@
-//! Endpoints that set and show the labels that a tenant indexes.
+//! Handles the endpoints that set and show which labels a tenant indexes.
 
 use std::sync::Arc;
 

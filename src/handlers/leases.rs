@@ -1,4 +1,4 @@
-//! The worker's calls, and an operator's revoke.
+//! Handles the endpoints with which workers claim, renew and end leases, and operators revoke them.
 
 mod claimed;
 
@@ -21,11 +21,11 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// How long the reports inside a claim count against `tenant_writes` at most.
+/// Maximum time for which the reports inside a claim count against `tenant_writes`.
 const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
 /// A response with more payload bytes than this is encoded off the serving threads.
 const LARGE_PAYLOADS: usize = 512 * 1024;
-/// So is a response with more parents than this, whose results could be as large.
+/// A response with more parent results than this may be large, so it is encoded off the serving threads.
 const INLINE_PARENTS: usize = LARGE_PAYLOADS / limits::RESULT_BYTES.longest();
 
 #[must_use]
@@ -162,7 +162,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
     let heard = heard(&api, &call, &mut claim.reports);
     if call.rehearsal.is_some() {
-        // No leases: a worker might run them.
+        // A dry run returns no leases, because a worker might run them.
         let results = Box::pin(actions::leases::rehearse_reports(
             &api,
             &call,
@@ -252,7 +252,7 @@ async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     said(api, &call, issues, worker, (items, logs)).await
 }
 
-/// Puts the last chunks of the logs in front of the reports that end their leases, and returns how many they are.
+/// Inserts the last chunks of each log before the reports that end the leases. Returns the number of chunks.
 async fn put_logs_first(
     api: &Api,
     call: &Call,
@@ -269,7 +269,7 @@ async fn put_logs_first(
     count
 }
 
-/// Takes out what is said about leases that the caller does not reach. Answers by position which items are left.
+/// Removes reports on leases that the caller cannot access. Returns, for each original item, whether it was kept.
 fn heard(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
     let resident = api.replica.resident();
     let is_heard = |item: &ReportItem| call.rights.reaches_named(&resident, &item.lease);
@@ -279,7 +279,7 @@ fn heard(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
     heard
 }
 
-/// Results by position of what was said; what was not heard is about nothing that is known.
+/// Restores one result per original item. Items that [`retain_allowed`] removed are reported as unknown leases.
 fn woven(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
     let mut results = results.into_iter();
     let reason = LostReason::Unknown;
@@ -290,7 +290,7 @@ fn woven(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
     heard.iter().filter_map(one).collect()
 }
 
-/// Hands what a worker said to the leader, in commands of bounded size, and answers by position.
+/// Submits a worker's reports to the leader in commands of limited size, and responds with one result per item.
 async fn said(
     api: Arc<Api>,
     call: &Call,

@@ -1,7 +1,7 @@
-//! The endpoints of the API, and the OpenAPI document that describes them.
+//! Implements the API's endpoints, and generates the OpenAPI document that describes them.
 //!
-//! Each module begins with its routes, and [`all`] joins them with those of the control plane. The tests in `tests` send
-//! requests through the whole API to a real state machine.
+//! Each module begins with its routes, and [`all`] joins them with those of the control plane. The tests in `tests`
+//! send requests through the whole API to a real state machine.
 
 #![cfg_attr(
     test,
@@ -72,7 +72,7 @@ use punctual_validate::convert::filters::reversed;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::Instant;
 
-/// Every call.
+/// All routes of the API.
 #[must_use]
 pub fn all() -> Vec<Route> {
     let mut rows = needing(Right::Produce, schedules::routes());
@@ -110,7 +110,7 @@ pub fn all() -> Vec<Route> {
     rows.into_iter().map(punctual_control::with_force).collect()
 }
 
-/// The rows of one area, with what those ask that say nothing themselves.
+/// Makes `right` the required right of every route in `rows` that declares none.
 fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
     for row in &mut rows {
         row.needs = row.needs.or(Some(right));
@@ -118,8 +118,8 @@ fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
     rows
 }
 
-/// For a repeat: the definition that it asks for, and the revision that it was answered with. With those of now, a client
-/// would take somebody else's change for its own, and overwrite it.
+/// For a replayed request, returns its definition and the revision of the original write. Given the current revision
+/// instead, a client could unknowingly overwrite someone else's change.
 fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
     match done.outcome {
         Outcome::Written { revision, .. } if done.is_replayed => Some((asked, revision)),
@@ -127,7 +127,7 @@ fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
     }
 }
 
-/// The answer to a write.
+/// Builds the response to a write that created or updated an object.
 fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Reply, Error> {
     let (Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = done.outcome
     else {
@@ -145,7 +145,7 @@ fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Rep
         .replayed(done.is_replayed))
 }
 
-/// The answer to a deletion.
+/// Builds the response to a deletion.
 fn deleted_reply(done: &Done) -> Reply {
     Reply::empty()
         .at_index(done.index)
@@ -153,7 +153,7 @@ fn deleted_reply(done: &Done) -> Reply {
         .replayed(done.is_replayed)
 }
 
-/// Reads a filter that is an instant.
+/// Parses a timestamp filter.
 fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Error> {
     let read = |text: &str| {
         text.parse::<Instant>()
@@ -163,7 +163,7 @@ fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Er
     query.filter(name).map(read).transpose()
 }
 
-/// Reads two filters that are the ends of a range of time.
+/// Parses the two filters that give the start and end of a time range.
 fn range_filter(
     query: &ListQuery,
     from: &str,
@@ -176,7 +176,7 @@ fn range_filter(
     }
 }
 
-/// Reads a filter that is one of some words, or several of them separated by commas.
+/// Parses a filter with comma-separated values from a fixed set. `known` lists that set for error messages.
 fn words<T>(
     query: &ListQuery,
     name: &str,
@@ -197,7 +197,7 @@ fn words<T>(
     words.collect::<Result<Vec<_>, _>>().map(Some)
 }
 
-/// For `If-None-Match: *`: what exists is a failed precondition, not a conflict.
+/// With `If-None-Match: *`, reports an existing object as a failed precondition instead of a conflict.
 fn precondition(call: &Call, error: Error) -> Error {
     let asked = call.request.header("if-none-match").ok().flatten();
     match error.code {

@@ -1,4 +1,4 @@
-//! Endpoints for the logs of jobs: append, page, stream, download, and a queue's limit.
+//! Handles the endpoints that append, read, stream and download job logs, and that set a queue's log size limit.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use punctual_wire::{self as wire, limits};
 const STREAM: &str = "text/event-stream";
 const BYTES: &str = "application/octet-stream";
 const LIMIT: &str = "/v1/queues/{queue}/log-limit";
-/// Longest silence of a stream; well below the read timeouts of proxies.
+/// Maximum time between two messages of a stream. It is well below the read timeouts of proxies.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How long a response waits for a client that reads nothing.
 const UNREAD: Duration = Duration::from_secs(30);
@@ -162,7 +162,7 @@ async fn page(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut _slot = None;
     if !wait.is_zero() {
         _slot = Some(api.logs.readers.take(call.rights.share.as_ref())?);
-        // A request that waits is forwarded to the leader, and has passed no barrier.
+        // Long polls go to the leader without a read barrier, so wait for one here.
         api.consensus.read_barrier().await?;
     }
     let page = LogReader::open(api, call)?.page(wait).await?;
@@ -192,7 +192,7 @@ where
         tokio::select! {
             biased;
             () = sink.closed() => {}
-            // An error, so that a download that was cut short does not look complete.
+            // End with an error, so that a truncated download does not look complete.
             () = node.stop_begun() => abort(&sink, "the node is stopping").await,
             () = sending => {}
         }
@@ -236,7 +236,8 @@ async fn send_events(api: &Api, mut reader: LogReader, sink: &Sink) -> Result<()
         if sink.send_timeout(Ok(text.into()), UNREAD).await.is_err() || page.finished {
             return Ok(());
         }
-        // A node that is cut off must not pass for a quiet job. One failure may be just an election.
+        // Check that this node is not partitioned, which would look like a silent job. Tolerate one failure, which may
+        // be an election.
         was_cut_off = match is_quiet {
             true => match api.consensus.read_barrier().await {
                 Err(error) if was_cut_off => return Err(error.into()),
@@ -249,7 +250,7 @@ async fn send_events(api: &Api, mut reader: LogReader, sink: &Sink) -> Result<()
 }
 
 async fn download(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    // Used only after the reader has validated the id.
+    // This header is sent only after the reader has validated the id.
     let disposition = format!("attachment; filename=\"{}.log\"", call.part("execution"));
     let reply = streamed(&api, call, BYTES, |reader, sink| async move {
         if let Err(error) = send_bytes(reader, &sink).await {

@@ -1,4 +1,5 @@
-//! The JSON Schema of manifests, for editors: cut out of the OpenAPI document, so it has the same texts, bounds and defaults.
+//! Generates the JSON Schema of manifests, for editors. It is extracted from the OpenAPI document, so it has the same
+//! descriptions, limits and defaults.
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +10,7 @@ use punctual_model::control::ResourceKind;
 
 const COMPONENTS: &str = "#/components/schemas/";
 
-/// Of a file's document: one manifest, or a list of them.
+/// The schema of a document in a manifest file: one manifest, or a list of them.
 #[must_use]
 pub fn json_schema() -> Value {
     let document = openapi::document(&Routes::new(crate::all()), "");
@@ -63,7 +64,7 @@ pub fn json_schema() -> Value {
     })
 }
 
-/// The schemas that a manifest leads to, closed to unknown fields.
+/// The schemas that `Manifest` references directly or indirectly, changed to reject unknown fields.
 fn reached(mut all: Map<String, Value>) -> Map<String, Value> {
     let (mut found, mut left) = (Map::new(), vec!["Manifest".to_owned()]);
     while let Some(name) = left.pop() {

@@ -23,9 +23,10 @@ use punctual_raft::Role;
 use punctual_state::reader::lists::{Listing, Size};
 use punctual_validate::problem::Error;
 
-/// Ready lines (one a queue and tenant) whose oldest execution is looked up, a few seeks each.
+/// Maximum number of ready queues (one per queue and tenant) whose oldest execution is looked up. Each takes a few
+/// seeks.
 const LINES_READ: usize = 2_000;
-/// Schedules with a series of their own.
+/// Maximum number of schedules that get their own time series.
 const SCHEDULES_MAX: usize = 500;
 
 fn seconds(millis: i64) -> f64 {
@@ -33,10 +34,10 @@ fn seconds(millis: i64) -> f64 {
     if millis < 0 { -long } else { long }
 }
 
-/// The text of `/metrics`. Reads the heads of the ready lines: away from the async threads, please.
+/// Builds the text of `/metrics`. It reads the store, so do not call it on an async thread.
 ///
 /// # Errors
-/// Any fault of reading.
+/// Any storage fault.
 pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
     let mut all = api.metrics.list();
     all.push(NodeMetric::Denied.figure(&[], Value::Whole(api.access.denied())));
@@ -163,7 +164,8 @@ fn schedule_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Open executions and the age of the oldest ready one, by queue; beyond the first [`QUEUES_MAX`] together.
+/// Adds each queue's open executions and the age of its oldest ready one. Queues after the first [`QUEUES_MAX`] share
+/// one label.
 fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
     let queues: Vec<(QueueNo, String)> = {
         let resident = api.replica.resident();
@@ -177,7 +179,7 @@ fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
     let mut lines = 0;
     for (place, (no, name)) in queues.iter().enumerate() {
         let name = if place < QUEUES_MAX { name } else { OTHER };
-        // One reader a queue: apply waits while it lives.
+        // Take the state lock separately for each queue, because it blocks the state machine.
         let reader = api.replica.read();
         let depth = backlog(&reader, *no);
         for (state, count) in [

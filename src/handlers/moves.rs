@@ -1,7 +1,6 @@
-//! What a change of a calendar or of zone data would move.
+//! Lists the scheduled times that a change to a calendar or to time zone data would move. Dry runs return this list.
 //!
-//! Callers: the dry runs of `calendars` and `tzdata`. Invariant: one answer is bounded in schedules and in time, and says
-//! where the next one begins.
+//! Invariant: each response examines a limited number of schedules for a limited time, and has a cursor for the rest.
 
 use std::sync::Arc;
 
@@ -16,12 +15,13 @@ use punctual_state::reader::lists::{Listing, Size};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// The parameter by which a dry run goes on.
+/// The description of the parameter `cursor`, which continues a dry run.
 pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` from the previous response.";
-/// Schedules between two looks at the clock.
+/// Number of schedules examined between two deadline checks.
 const PAGE: usize = 100;
 
-/// Where a dry run begins. Whoever pages through one must not write by forgetting `dry_run`.
+/// Reads the cursor of a dry run. A cursor without `dry_run` is rejected, so that a client cannot write by accident
+/// while paging.
 pub(super) fn query(call: &Call) -> Result<ListQuery, Error> {
     if call.rehearsal.is_none() && call.param("cursor")?.is_some() {
         return Err(Error::parameter(
@@ -32,7 +32,8 @@ pub(super) fn query(call: &Call) -> Result<ListQuery, Error> {
     ListQuery::of(call)
 }
 
-/// Compares the state with the copy of a dry run, for one tenant or for all. `None`: the call is no dry run.
+/// Compares scheduled times before and after a dry run's change, for one tenant or all. Returns `None` if the request
+/// is not a dry run.
 pub(super) async fn of_dry_run(
     api: &Arc<Api>,
     call: &Call,

@@ -1,6 +1,6 @@
-//! The OpenAPI 3.1 document, generated from the table of calls and the types of `wire`.
+//! Generates the OpenAPI 3.1 document from the route table and the types of `wire`.
 //!
-//! Callers: `Api::new`, once. Invariant: what the router knows is in the document, because both read the same rows.
+//! Invariant: every endpoint is in the document, because the router uses the same table.
 
 pub(crate) mod fields;
 mod schemas;
@@ -50,7 +50,7 @@ pub fn document(routes: &Routes, version: &str) -> String {
     let mut schemas = BTreeMap::new();
     let mut paths: BTreeMap<&str, PathItem> = BTreeMap::new();
     add_schema::<Problem>(&mut schemas);
-    // Only a manifest holds one.
+    // No route references `ProviderSpec`; it appears only inside manifests.
     add_schema::<punctual_wire::ProviderSpec>(&mut schemas);
     for route in routes.iter() {
         for used in uses(route) {
@@ -100,7 +100,7 @@ pub fn document(routes: &Routes, version: &str) -> String {
     let document = OpenApiBuilder::new()
         .info(info)
         .servers(Some([server]))
-        // The second: a node in development, or one with insecure_no_auth, asks nobody.
+        // The empty requirement is for development nodes and `insecure_no_auth`, which need no token.
         .security(Some([bearer(), SecurityRequirement::default()]))
         .paths(builder.build())
         .components(Some(components))
@@ -108,7 +108,7 @@ pub fn document(routes: &Routes, version: &str) -> String {
     finished(&document, &schema_uses(routes))
 }
 
-/// Settles the schemas and adds the list of problem codes, for the docs page and for generators of clients.
+/// Normalises the schemas and adds the list of error codes, for the docs page and for client generators.
 fn finished(document: &utoipa::openapi::OpenApi, uses: &Uses) -> String {
     let mut value = serde_json::to_value(document).unwrap_or_default();
     if let Some(all) = value.pointer_mut("/components/schemas")
@@ -329,7 +329,7 @@ fn path_parameter(name: &str) -> Parameter {
         .build()
 }
 
-/// The schema of a text that has a name of its own: a header, or a part of a path.
+/// The string schema of a header or path parameter, with its pattern if it has one.
 fn text(name: &str) -> ObjectBuilder {
     ObjectBuilder::new()
         .schema_type(Type::String)
@@ -387,7 +387,7 @@ fn reference(used: &SchemaUse) -> RefOr<Schema> {
     ))
 }
 
-/// The document of a node, which is built at the first request.
+/// This node's OpenAPI document, which is built on first use.
 pub(crate) fn of_node(api: &Api) -> &Bytes {
     let build = || Bytes::from(document(api.routes(), api.config.version));
     api.document.get_or_init(build)

@@ -1,4 +1,5 @@
-//! Calls about operations. One is seen and steered by whoever reaches its tenant and its queue.
+//! Handles the endpoints for bulk operations. A caller can see and control an operation if it can access the
+//! operation's tenant and queue.
 
 use std::sync::Arc;
 
@@ -89,7 +90,7 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     began_reply(&api, &call, &done, found)
 }
 
-/// Checks what is asked for, counts what matches, and begins.
+/// Validates the request, counts the matching items, and starts the operation.
 pub(super) async fn begin(
     api: &Arc<Api>,
     call: &Call,
@@ -152,7 +153,7 @@ pub(super) async fn begin(
     Ok((done, found))
 }
 
-/// The answer to whatever begins an operation. It moves by itself, so it has no ETag.
+/// Builds the response to a request that started an operation. It has no ETag, because an operation changes as it runs.
 pub(super) fn began_reply(
     api: &Api,
     call: &Call,
@@ -181,7 +182,7 @@ fn reaches(rights: &Rights, queue: Option<&str>) -> bool {
     rights.reaches_all_queues() || queue.is_some_and(|name| rights.reaches_queue(name))
 }
 
-/// An operation with the name of its tenant, if the caller reaches it.
+/// Converts an operation for a response. Returns `None` if the caller cannot access it.
 pub(super) fn shown(
     resident: &Resident,
     rights: &Rights,
@@ -203,19 +204,19 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let all = resident.operations.values().rev().filter_map(|row| {
         let shown = shown(&resident, &call.rights, row)?;
         let is_wanted = wanted.is_none_or(|tenant| tenant == shown.tenant);
-        // Names in descending order: the newest has the smallest.
+        // Pages are sorted by ascending key, so invert the id to list the newest first.
         let place = format!("{:020}", u64::MAX - row.id.0.number());
         is_wanted.then_some((place, shown))
     });
     page_of(&query, all)
 }
 
-/// The operation of the path.
+/// The operation id in the path.
 fn named(call: &Call) -> Result<OperationId, Error> {
     operation_of(call.part("operation")).map_err(|_| Refusal::OperationNotFound.into())
 }
 
-/// An operation as it is now, or in the copy of a dry run.
+/// Reads an operation from the current state, or from the copy in a dry run.
 pub(crate) fn read_operation(
     api: &Api,
     call: &Call,
@@ -249,7 +250,7 @@ async fn abort(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn steer(api: Arc<Api>, call: Call, to: Steer) -> Result<Reply, Error> {
     let body: wire::SteerOperation = call.body_or_default()?;
     let id = named(&call)?;
-    // Who does not reach it does not find it.
+    // This fails with "not found" if the caller cannot access the operation.
     let action = read_operation(&api, &call, id)?.action;
     if action == OperationAction::DeleteTenant && !call.rights.may(Right::Administer) {
         let detail = "deleting a tenant needs a token with the role admin";

@@ -1,7 +1,7 @@
-//! `GET /v1/overview`: does anything need somebody?
+//! Handles `GET /v1/overview`, which lists the problems that need attention and summarises the last hour.
 //!
-//! Invariant: it reads what is in memory, and a bounded number of rows, whatever the cluster holds. Managed resources are
-//! counted as for metrics.
+//! Invariant: it reads in-memory state and a limited number of rows, however large the cluster is. Managed resources
+//! are counted in the same way as for metrics.
 
 mod groups;
 
@@ -31,18 +31,18 @@ use punctual_validate::convert::filters::group_name;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Concern, ConcernObject as About, v1};
 
-/// Concerns that are shown; the rest is counted.
+/// Maximum number of problems listed. The rest are only counted.
 const SHOWN: usize = 20;
-/// Tenants whose dead letters are looked at, and queues whose oldest work is.
+/// Maximum number of tenants checked for dead letters, and of queues checked for late jobs.
 const LOOKED_INTO: usize = 50;
-/// Dead letters are news for so long.
+/// A group of dead letters is reported for this long after its latest failure.
 const NEWS: Millis = Millis::days(1);
-/// Work that has waited so long is late, if nothing of its queue runs; and if something does.
+/// A ready job counts as late after this long if nothing runs in its queue. Otherwise [`LATE_IF_BUSY`] applies.
 const UNSERVED: Millis = Millis::secs(10);
 const CROWDED: Millis = Millis::minutes(5);
 /// An error message is cut to this length.
 const MESSAGE_BYTES: usize = 200;
-/// A node that lacks so many entries is behind.
+/// A node is reported as behind if it lacks at least this many log entries.
 const BEHIND: u64 = 10_000;
 
 pub(super) fn route() -> Route {
@@ -140,7 +140,7 @@ fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
     )];
     let mut states = Vec::from([Quarantined, Failed, Stale].map(wire::SyncState::as_str));
     states.extend([FAILING, NOT_RUNNING]);
-    // Drift that is ignored has no age.
+    // The drift age is zero if all drift is ignored, and then none is reported.
     if summary.drift_age_ms > 0 {
         states.extend([Missing, Duplicate, Drifted].map(wire::SyncState::as_str));
     }
@@ -165,7 +165,7 @@ fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
     all
 }
 
-/// One caller's look around.
+/// Finds the problems that one caller may see.
 struct Look<'a> {
     api: &'a Api,
     rights: &'a Rights,
@@ -244,7 +244,7 @@ impl Look<'_> {
         recent.sort_by_key(|(.., row)| Reverse(row.count));
         let mut all = Vec::new();
         for (place, (tenant, no, group, row)) in recent.into_iter().enumerate() {
-            // The rest are only counted, so their executions are not read.
+            // Read executions only for the groups that are listed.
             let latest = match row.last.as_ref().filter(|_| place < SHOWN) {
                 Some(id) => self.api.replica.read().execution(no, id)?,
                 None => None,
@@ -267,7 +267,8 @@ impl Look<'_> {
         Ok(all)
     }
 
-    /// Names the job that failed last in a group, with its own message. The group's message has placeholders for numbers.
+    /// Describes the latest failure in a group of dead letters. It prefers that job's own message, because the group's
+    /// message has placeholders for numbers.
     fn failure(&self, group: &DeadGroup, latest: Option<&v1::Execution>) -> String {
         let schedule = latest.and_then(|it| it.schedule_id.clone());
         let job = schedule.or_else(|| group.kind.as_ref().map(ToString::to_string));
@@ -300,12 +301,12 @@ impl Look<'_> {
         }
     }
 
-    /// Of those that were in trouble lately, the ones that still are.
+    /// Lists the recently flagged schedules that are still paused after failures, or overdue for a success.
     fn schedules(&self) -> Result<Vec<Concern>, Fault> {
         let troubled = self.api.replica.resident().cluster.troubled.clone();
         let mut all = Vec::new();
         for (no, id) in troubled.iter().rev() {
-            // One reader a schedule: apply waits while it lives.
+            // Take the state lock separately for each schedule, because it blocks the state machine.
             let reader = self.api.replica.read();
             let tenant = reader
                 .tenants

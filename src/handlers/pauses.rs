@@ -1,4 +1,4 @@
-//! Pausing and resuming, the same for queues, tenants and kinds.
+//! Implements pausing and resuming for the cluster, tenants, queues, kinds and concurrency keys.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// Pauses what `scope` names, or lets it go on. `shown` reads the object.
+/// Pauses or resumes the object that `scope` names. `shown` reads that object for the response.
 pub(super) async fn set_pause<T: Serialize>(
     api: &Arc<Api>,
     call: &Call,
@@ -27,7 +27,7 @@ pub(super) async fn set_pause<T: Serialize>(
     written_reply(&carry_pause(api, call, scope, is_paused).await?, &shown()?)
 }
 
-/// The same without the answer.
+/// Validates and submits a pause or resume, without building the response.
 pub(super) async fn carry_pause(
     api: &Arc<Api>,
     call: &Call,
@@ -36,7 +36,7 @@ pub(super) async fn carry_pause(
 ) -> Result<Done, Error> {
     let body: wire::Pause = call.body_or_default()?;
     let purpose = api.purpose(call, body.reason.clone())?;
-    // A repeat is answered before its `until` can be found to have passed.
+    // Replay a retried request before validation, because its `until` may have passed since.
     if let Some(answer) = api.recall(purpose.key, "")? {
         return Ok(Done::of(answer)?);
     }
@@ -44,7 +44,7 @@ pub(super) async fn carry_pause(
     actions::admin::set_pause(api, call, scope, is_paused, end, &purpose).await
 }
 
-/// When a pause ends by itself, and the ramp that follows its end.
+/// Validates and returns the end time of a pause, and the length of the ramp-up after it.
 fn pause_end(
     api: &Api,
     is_paused: bool,

@@ -1,4 +1,4 @@
-//! Calls about queues.
+//! Handles the endpoints that create, read, list, pause and delete queues, and show their statistics.
 
 use std::sync::Arc;
 
@@ -124,7 +124,7 @@ fn shown_as(
 ) -> Result<(wire::Queue, Revision), Error> {
     let reader = api.state(call);
     let no = match (queue_no(&reader, id), &first) {
-        // It was deleted since.
+        // This is a replayed request, and the queue has since been deleted.
         (Err(_), Some((spec, revision))) => {
             let shown = wire::Queue {
                 queue: Some(id.to_string()),
@@ -203,7 +203,7 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
 }
 
-/// The refusal to delete a queue, with the name of a schedule that needs it, if there is one.
+/// Adds the name of a schedule that uses the queue, if there is one, to a `queue_in_use` error.
 async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error, Error> {
     let found = api.long_read(move |api| {
         let listing = Listing::of(&api.replica);
@@ -250,7 +250,7 @@ async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, 
 
 async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let queue = call.queue()?;
-    // Log time stands still while nothing happens; what waits grows older all the same.
+    // Use the current time for waiting times, because log time does not advance in an idle cluster.
     let now = api.leader.now();
     let rights = Arc::clone(&call.rights);
     let figures = api.long_read(move |api| {

@@ -1,5 +1,4 @@
-//! Calls about schedules: the rows. The handlers are beside it: [`write`] (definitions), [`act`] (pause, resume,
-//! trigger, delete), [`read`].
+//! Defines the routes for schedules. The handlers are in the submodules.
 
 mod act;
 mod backfill;
@@ -25,13 +24,11 @@ pub(crate) fn routes() -> Vec<Route> {
     rows
 }
 
-/// Problems of a deletion.
 const GONE: &[Code] = &[
     Code::TenantNotFound,
     Code::ScheduleNotFound,
     Code::RevisionMismatch,
 ];
-/// Problems of a put.
 const PUT: &[Code] = &[
     Code::TenantNotFound,
     Code::RevisionMismatch,
@@ -41,7 +38,6 @@ const PUT: &[Code] = &[
     Code::QueueNotAllowed,
     Code::Contended,
 ];
-/// Problems of a creation.
 const CREATE: &[Code] = &[
     Code::TenantNotFound,
     Code::AlreadyExists,

@@ -1,7 +1,7 @@
-//! Single sign-on: endpoints that turn an authorization code or a machine's JWT into a token.
+//! Handles the single sign-on endpoints, which turn an authorization code or a machine's JWT into a token.
 //!
-//! A session is an ordinary derived token. Its parent has the name of the person or machine, and no secret. So all sessions of one
-//! person count as one approver, and revoking the parent ends them all.
+//! A session is an ordinary derived token. Its parent has the name of the person or machine, and no secret. So all
+//! sessions of one person count as one approver, and revoking the parent ends them all.
 
 use std::sync::Arc;
 
@@ -139,7 +139,7 @@ async fn sign_in(
     Err(error)
 }
 
-/// Creates or extends the identity's row, then derives a token from it.
+/// Creates or extends the identity's parent token, then derives a session token from it.
 pub(crate) async fn start_session(
     api: &Arc<Api>,
     call: &Call,

@@ -1,4 +1,4 @@
-//! Endpoints for the notification settings that cover all jobs of a tenant or queue.
+//! Handles the endpoints for the notification settings that cover all jobs of a tenant or queue.
 
 use std::sync::Arc;
 
@@ -84,7 +84,8 @@ fn shown(settings: Option<&Notify>) -> wire::Notify {
     settings.map_or_else(wire::Notify::default, |it| notify::shown(it, false))
 }
 
-/// A misspelt channel would silence every alert of the group. For a queue, the channel of any tenant will do.
+/// Validates the settings and checks that their channels exist, because a misspelt name would silence every alert. For
+/// a queue, the channel may belong to any tenant.
 fn checked(
     state: &Resident,
     who: &Subscriber,

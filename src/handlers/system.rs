@@ -1,4 +1,5 @@
-//! Health, metrics, bounds, the contract and its page, previews of retries, the development clock.
+//! Handles the system endpoints: health checks, metrics, limits, the OpenAPI document with its web page, and retry
+//! previews.
 
 use std::sync::Arc;
 
@@ -23,7 +24,6 @@ use punctual_wire::{self as wire, limits};
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 
-/// The rows.
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     let page = |pattern, id, handler, media, summary| {
@@ -141,7 +141,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("office", api.leader.in_office(), detail));
         let clock = super::cluster::clock(&api);
         let detail = match clock.confirmed {
-            // Still ready: nobody can shorten it.
+            // The node still counts as ready, because an operator cannot speed up this adjustment.
             true if clock.ahead_ms < -1_000 => format!(
                 "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
                 clock.ahead_ms.unsigned_abs()
@@ -169,7 +169,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
     let runs = http_worker_runs(api)?;
-    // A leader of level 1 rejects the worker's claims; that must not stall a rolling upgrade.
+    // A leader at feature level 1 rejects the worker's claims. That must not stall a rolling upgrade.
     let is_upgrading = !api.replica.resident().cluster.has(feature::HTTP_WORKER);
     let detail = match runs {
         true => "the built-in HTTP worker is running",
@@ -186,7 +186,7 @@ async fn openapi(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     ))
 }
 
-/// Nothing from elsewhere is loaded or run.
+/// A static page whose content security policy blocks resources from other origins.
 fn page(media: &'static str, text: &'static str) -> Reply {
     Reply::raw(200, media, text.as_bytes()).with(
         "content-security-policy",

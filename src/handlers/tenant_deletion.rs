@@ -1,4 +1,4 @@
-//! The call that deletes a tenant. What follows is an operation like others.
+//! Handles the endpoint that deletes a tenant. The deletion runs as a bulk operation.
 
 use std::sync::Arc;
 

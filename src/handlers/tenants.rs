@@ -1,4 +1,4 @@
-//! Calls about tenants and their concurrency keys.
+//! Handles the endpoints for tenants and their concurrency keys.
 
 use std::sync::Arc;
 
@@ -313,7 +313,7 @@ async fn list_keys(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(&query, all)
 }
 
-/// A key has no revision, so the answer has no ETag.
+/// Builds the response to a write to a concurrency key. Keys have no revision, so there is no ETag.
 fn key_reply(
     api: &Api,
     call: &Call,
@@ -354,7 +354,8 @@ async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
 }
 
-/// Ready executions of a key that nothing holds back, as far as one page looks: no index knows them.
+/// Counts a key's ready executions that are not waiting for a slot. There is no index for this, so the count stops at
+/// the scan limit of one page.
 fn ready_of_key(listing: &Listing, tenant: TenantNo, key: &str) -> Result<u64, Error> {
     let mut ready = 0;
     listing.open_executions(tenant, None, Size::of(1), |found| {

@@ -1,4 +1,4 @@
-//! A node for tests: the real leader over a log in memory, with a clock that stands still until a test moves it.
+//! Provides a node for tests: the real API and leader on an in-memory log, with a clock that only the test advances.
 
 #![allow(
     clippy::expect_used,
@@ -40,15 +40,15 @@ use punctual_raft::{
 /// Time at which every test begins: a Sunday, 2026-03-01T08:00:00Z.
 pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
 
-/// Consensus whose word is set by the test.
+/// A fake `Consensus` whose status and results the test sets.
 #[derive(Default)]
 pub struct SaidConsensus {
     pub status: Mutex<ConsensusStatus>,
-    /// What a read barrier answers instead of passing.
+    /// If set, read barriers fail with this error.
     pub barrier: Mutex<Option<BarrierError>>,
-    /// How often a barrier was asked for.
+    /// The number of read barriers requested.
     pub barriers: AtomicU64,
-    /// How often members, leader or log were to be changed.
+    /// The number of membership changes, leadership transfers and snapshots requested.
     pub changes: AtomicU64,
 }
 
@@ -117,10 +117,10 @@ impl Consensus for SaidConsensus {
     }
 }
 
-/// Forwards to the node that is set, or nowhere.
+/// A fake transport that forwards requests to one node.
 #[derive(Default)]
 pub struct Wire {
-    /// The other side.
+    /// The receiving node. If `None`, forwarding fails as unreachable.
     pub to: Mutex<Option<Arc<dyn punctual_raft::ForwardHandler>>>,
 }
 
@@ -138,26 +138,26 @@ impl Forward for Wire {
     }
 }
 
-/// A node with its levers.
+/// A node's API, with handles to its fake clock, disk and network.
 pub struct Node {
     pub api: Arc<Api>,
-    /// Its leader, and the log.
+    /// The node's leader and in-memory log.
     pub cluster: Cluster,
     pub consensus: Arc<SaidConsensus>,
     pub wire: Arc<Wire>,
     pub clock: Arc<PausedClock>,
-    /// Bytes left on its disk.
+    /// The free disk space that the node sees, in bytes.
     pub free: Arc<AtomicU64>,
     login: Login,
 }
 
 impl Node {
-    /// A leader that asks nobody who they are.
+    /// Creates a leader node without authentication.
     pub fn leading() -> Self {
         Self::with_login(Login::Off)
     }
 
-    /// A leader.
+    /// Creates a leader node with the given authentication mode.
     pub fn with_login(login: Login) -> Self {
         let cluster = Cluster::by_hand(START);
         cluster.elect(0);
@@ -183,12 +183,13 @@ impl Node {
         api_over(cluster, consensus, &self.wire, &self.free, self.login)
     }
 
-    /// Lets time pass.
+    /// Advances the clock.
     pub fn wait(&self, by: Millis) {
         self.clock.move_to(self.clock.wall().plus(by));
     }
 
-    /// Waits until the leader has done everything that is due, or has left office. Each call of the node begins so.
+    /// Waits until the leader has processed everything that is due, or has lost leadership. Every test request starts
+    /// with this.
     pub async fn settled(&self) {
         let leader = &self.cluster.leaders[0];
         while leader.in_office() != self.cluster.is_led() {
@@ -201,8 +202,8 @@ impl Node {
         }
     }
 
-    /// Leases an execution of the tenant `default`, which is the next of its queue, to worker `w` for a minute. Answers its
-    /// token.
+    /// Leases an execution to worker `w` for a minute, and returns the fencing token. The execution must belong to the
+    /// tenant `default`, and be next in its queue.
     pub async fn lease(&self, execution: &str) -> u64 {
         self.settled().await;
         let id = ExecutionId::new(execution).expect("a name");
@@ -223,7 +224,7 @@ impl Node {
         lease.fencing_token
     }
 
-    /// Asks the node.
+    /// Sends a request to the node.
     pub async fn ask(&self, method: &str, target: &str, body: &str) -> Answered {
         self.ask_with(method, target, body, &[]).await
     }
@@ -247,7 +248,7 @@ impl Node {
         panic!("a list without an end");
     }
 
-    /// Asks the node, with headers.
+    /// Sends a request with headers to the node.
     pub async fn ask_with(
         &self,
         method: &str,
@@ -305,7 +306,7 @@ fn leader_status() -> ConsensusStatus {
     }
 }
 
-/// A request as the server would read it.
+/// Builds a request as the HTTP server would.
 pub fn request(method: &str, target: &str, body: &[u8], headers: &[(&str, &str)]) -> Request {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let owned = |(n, v): &(&str, &str)| ((*n).to_owned(), (*v).to_owned());
@@ -324,7 +325,7 @@ pub fn request(method: &str, target: &str, body: &[u8], headers: &[(&str, &str)]
     }
 }
 
-/// An answer, read.
+/// A response with its parsed JSON body.
 #[derive(Debug)]
 pub struct Answered {
     pub status: u16,
@@ -346,12 +347,12 @@ impl Answered {
         self.reply.header(name).unwrap_or_default()
     }
 
-    /// The first wrong field of a problem.
+    /// The JSON pointer of the first invalid field in an error response.
     pub fn pointer(&self) -> &str {
         self.body["errors"][0]["pointer"].as_str().unwrap_or("-")
     }
 
-    /// The code of a problem; empty when the answer is not a problem.
+    /// The error code, or an empty string if the response is not an error.
     pub fn code(&self) -> &str {
         self.body["code"].as_str().unwrap_or_default()
     }
@@ -371,7 +372,7 @@ pub fn each<'a>(items: &'a [Value], field: &str) -> Vec<&'a str> {
 }
 
 impl Node {
-    /// Gives the node an admin token, which it answers.
+    /// Creates an admin token and returns its secret.
     pub async fn first_token(&self) -> String {
         self.settled().await;
         let token = new_secret(self.api.runtime.as_ref()).expect("random numbers");

@@ -1,4 +1,4 @@
-//! The API over a real state machine, one area a file.
+//! Tests the API against a real state machine, with one file per area.
 
 mod access;
 mod admission;

@@ -1,4 +1,5 @@
-//! Calls about throttles. Each lies under the path of what it holds, so it needs no name and no rights of its own.
+//! Handles the endpoints for throttles. A throttle's path is below that of the object that it limits, so it needs no
+//! name or permissions of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What the path names.
+/// The cluster, tenant, queue, kind or concurrency key that the path names.
 fn scope_of(call: &Call) -> Result<PauseScope, Error> {
     if call.path.contains_key("kind") {
         return kind_name(call).map(PauseScope::Kind);
@@ -94,7 +95,7 @@ fn scope_of(call: &Call) -> Result<PauseScope, Error> {
     })
 }
 
-/// `None`: the body has no limit.
+/// Validates a throttle. Returns `None` if the body sets no limit.
 fn spec(
     body: &wire::Throttle,
     scope: &PauseScope,
@@ -157,7 +158,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Throttle = call.body()?;
     let (scope, now) = (scope_of(&call)?, api.leader.now());
     let purpose = api.purpose(&call, None)?;
-    // The `until` of a repeat may have passed.
+    // Do not check `until` in a retried request, because that time may have passed since.
     let is_repeat = api.recall(purpose.key, "")?.is_some();
     let spec = spec(&body, &scope, if is_repeat { Timestamp::MIN } else { now })?;
     let command = AdminCommand::PutThrottle(PutThrottle {

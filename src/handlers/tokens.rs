@@ -1,4 +1,4 @@
-//! Calls about tokens.
+//! Handles the endpoints that create, derive, rotate, list and revoke API tokens.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// The rows. A secret cannot be told again, so none of them takes an `Idempotency-Key`: a repeat finds the name taken.
+/// None of these routes supports `Idempotency-Key`, because a secret cannot be shown twice. A retried creation finds
+/// its name taken.
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     const ITEM: &str = "/v1/tokens/{token}";
@@ -123,7 +124,7 @@ fn check_grants(issues: &mut Issues, spec: &TokenSpec) {
     }
 }
 
-/// Names and prefixes, checked.
+/// Validates a list of names, each of which may be a prefix ending in `*`.
 fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option<Vec<String>> {
     let names = names?;
     issues.length(at, names.len(), &limits::TOKEN_NAMES);
@@ -137,7 +138,7 @@ fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option
     Some(names)
 }
 
-/// What a body asks for, checked by itself.
+/// Validates the requested permissions, without comparing them with a parent token's.
 fn asked(issues: &mut Issues, body: v1::CreateToken, now: Timestamp) -> TokenSpec {
     let root = At::Root;
     let place = root.key("roles");
@@ -242,12 +243,13 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
-/// Keeps minting from a token and its rotation apart, so that a rotation sees every token that the old secret minted.
+/// Takes the lock that serialises rotating `parent` and deriving tokens from it, so that a rotation sees every token
+/// derived with the old secret.
 pub(super) async fn hold_children(api: &Api, parent: &TokenId) -> Held {
     api.locks.hold(format!("children {parent}")).await
 }
 
-/// When the caller's secret ends, if a rotation has replaced it.
+/// When the caller's secret expires, if a rotation has replaced it.
 fn secret_end(api: &Api, call: &Call, token: &TokenId) -> Result<Option<Timestamp>, Error> {
     let secrets = find(api, call, token.as_str())?.spec.secrets;
     let is_used = |secret: &&TokenSecret| call.request.credential == Credential::Token(secret.hash);
@@ -297,7 +299,8 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(reply)
 }
 
-/// Makes the tokens that `parent` has minted expire with its old secret: whoever has a leaked secret may have minted some.
+/// Makes the tokens derived from `parent` expire with its old secret, because a leaked secret may have been used to
+/// derive them.
 async fn end_children(
     api: &Arc<Api>,
     call: &Call,
@@ -324,11 +327,11 @@ async fn end_children(
         .filter(outlives)
         .map(shorten)
         .collect();
-    // A refusal means that the token has ended in the meantime.
+    // Ignore rejections: they mean that the token no longer exists.
     api.carry_all(call, commands).await.map(drop)
 }
 
-/// Draws a secret, stores its hash, and tells it.
+/// Generates a secret, stores the token with its hash, and returns the secret in the response.
 pub(super) async fn write(
     api: &Arc<Api>,
     call: &Call,
@@ -357,7 +360,7 @@ pub(super) async fn write(
     });
     let done = actions::admin::administer(api, call, object, &purpose, command).await?;
     let token = shown(&find(api, call, token.as_str())?);
-    // That of a dry run would open nothing.
+    // A dry run's secret would not work, so it is not shown.
     let secret = if call.rehearsal.is_some() {
         String::new()
     } else {
@@ -403,7 +406,8 @@ async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &shown(own_token(&call)?.as_ref()))
 }
 
-/// Whether a caller may end a token: an admin any, others their own and what they minted.
+/// Whether the caller may revoke a token. An admin may revoke any; other callers only their own token and those derived
+/// from it.
 fn may_end(rights: &Rights, row: &Token) -> bool {
     let is_own = |own: &Arc<Token>| own.id == row.id || row.spec.parent.as_ref() == Some(&own.id);
     rights.may(Right::Administer) || rights.token.as_ref().is_some_and(is_own)

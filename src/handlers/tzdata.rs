@@ -1,4 +1,4 @@
-//! Calls about zone data.
+//! Handles the endpoints that show and update the time zone data.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ fn check_name(issues: &mut Issues, at: &At<'_>, name: &str) {
     }
 }
 
-/// The release that a request makes of the active one.
+/// Validates the uploaded zone files, and merges them with the active data into a new release.
 fn release(body: &wire::PutTzdata, active: &ZoneData) -> Result<ZoneRelease, Error> {
     let (mut issues, root) = (Issues::default(), At::Root);
     let zones = root.key("zones");

@@ -1,4 +1,4 @@
-//! Calls about workers.
+//! Handles the endpoints that list, drain and sign off workers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Endpoints that read batches and their members.
+//! Handles the endpoints that read batches and their members.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const STATES: &[&str] = &[
     "cancelled",
     "expired",
 ];
-/// Batches in a page of the full view, where each can have thousands of hosts.
+/// Maximum page size in the full view, where each batch can list thousands of hosts.
 const FULL_PAGE_MAX: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -91,7 +91,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Reads the filter `state`, whose values are `known`, and returns whether a state passes it.
+/// Parses the filter `state`, whose valid values are `known`, into a predicate.
 fn state_filter(
     query: &ListQuery,
     known: &'static [&'static str],
@@ -108,7 +108,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
     let has_state = state_filter(&query, STATES)?;
-    // Hosts are not payloads, so every reader may have them.
+    // The full view adds hosts, not payloads, so it needs no permission to read payloads.
     let is_full = call.param("view")? == Some("full");
     let page = api.long_read(move |api| {
         let no = tenant_no(&api.replica.resident(), &tenant)?;

@@ -1,4 +1,4 @@
-//! Calls that let an execution run again or at another time.
+//! Handles the endpoints that replay an execution, retry it now, or change its due time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The endpoint that submits many executions in one request.
+//! Handles the endpoint that submits many executions in one request.
 //!
 //! Client libraries use it to combine concurrent single submissions, so an item must behave as it would alone: same
 //! idempotency key, same status, and on request the same response body.
@@ -33,7 +33,8 @@ struct Shown {
     executions: bool,
     /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
     alike: Vec<bool>,
-    /// Only for items with their own keys: a batch that is repeated under one key gets an identical response.
+    /// Whether to mark replayed items. Only set if items have their own keys, because a batch retried under one key
+    /// must get an identical response.
     replays: bool,
 }
 

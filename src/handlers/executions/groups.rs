@@ -1,4 +1,4 @@
-//! Dead letters by what went wrong.
+//! Handles the endpoint that groups dead letters by their error.
 
 use std::sync::Arc;
 

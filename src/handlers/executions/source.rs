@@ -1,4 +1,4 @@
-//! The two lists behind one: open executions, then final ones, each newest id first.
+//! Pages through executions as one list: first the open ones, then the finished ones, each with the newest id first.
 
 use crate::range_filter;
 use punctual_api::cursor::ListQuery;
@@ -13,12 +13,12 @@ use punctual_validate::convert::filters::{group_of, label_of};
 use punctual_validate::convert::operation::operation_of;
 use punctual_validate::problem::Error;
 
-/// First byte of a position among open executions.
+/// The first byte of a cursor position among the open executions.
 const OPEN: u8 = b'o';
-/// First byte of a position among final ones.
+/// The first byte of a cursor position among the finished executions.
 const FINAL: u8 = b'f';
 
-/// The two lists behind one: open executions, then final ones.
+/// Reads the open and then the finished executions as one filtered list.
 pub(super) struct Source<'a> {
     pub(super) listing: &'a Listing,
     pub(super) tenant: TenantNo,
@@ -83,7 +83,7 @@ impl Source<'_> {
     }
 }
 
-/// An image of the store, and the `label` of a search if that image has a complete index of it.
+/// Returns a snapshot of the store. Also returns `label` if that snapshot has a complete index for it.
 pub(super) fn listing_for(
     replica: &Replica,
     tenant: TenantNo,
@@ -97,7 +97,7 @@ pub(super) fn listing_for(
             .and_then(|row| row.label_index.as_ref()?.labels.get(name));
         state == Some(&LabelState::Ready)
     };
-    // Checked on both sides, because the index may change while the image is taken.
+    // Check before and after taking the snapshot, because the index may change in between.
     let label = label
         .and_then(|(name, value)| Some((name, value?)))
         .filter(is_ready);
@@ -110,7 +110,7 @@ fn tagged(part: u8, place: &[u8]) -> Vec<u8> {
     position
 }
 
-/// What a list asks for.
+/// Parses the filters of a request to list executions.
 pub(super) fn filters(
     query: &ListQuery,
     states: Option<Vec<ExecutionState>>,
@@ -146,7 +146,7 @@ pub(super) fn filters(
     Ok((selection, search))
 }
 
-/// Reads a filter that is a name of ours.
+/// Parses the filter `name` with `read`, if it is given.
 fn parsed<T>(
     query: &ListQuery,
     name: &str,

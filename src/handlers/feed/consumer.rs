@@ -1,7 +1,7 @@
-//! One consumer of the change feed: what it wants, how far it is, and its wait for more.
+//! Reads the change feed for one client: filters events, tracks the position, and waits for new events.
 //!
-//! Callers: the stream and the poll. Invariants: it reads the store and apply knows nothing of it, so a slow one holds nothing
-//! back; its token is looked at again for every page.
+//! Invariants: a consumer only reads the store, so a slow one never delays the state machine. Its token is checked
+//! again for every page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use punctual_validate::convert::audit::{OBJECTS, event_out, parts_of};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
-/// Between two looks at the end of the feed, so that a busy log wakes a consumer for many entries at once.
+/// Delay before checking for new events, so that a consumer of a busy log reads many entries at once.
 const GATHER: Duration = Duration::from_millis(25);
 const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
  follow the feed from that position";
 
 struct Filter {
     tenant: Option<String>,
-    /// Empty: all.
+    /// The actions or object types to include. Empty means all.
     actions: Vec<String>,
     queue: Option<String>,
     kind: Option<String>,
@@ -121,7 +121,7 @@ impl Consumer {
         })
     }
 
-    /// The next page; without events only after `wait`, or when it has looked at as many as a page may.
+    /// Returns the next page. It is empty only if `wait` has passed, or if the scan limit was reached without a match.
     pub(super) async fn next(&mut self, wait: Duration) -> Result<wire::FeedEvents, Error> {
         let deadline = Instant::now() + wait;
         loop {

@@ -10,7 +10,7 @@ use punctual_validate::convert::batch::batch_out;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Json, limits, v1};
 
-/// The number of parents' executions that the response to these leases reads.
+/// The number of parent executions that must be read to respond with these leases.
 pub(super) fn parent_count(granted: &[Granted]) -> usize {
     let of = |row: &Execution| {
         row.awaited
@@ -21,7 +21,7 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
     granted.iter().map(|granted| of(&granted.execution)).sum()
 }
 
-/// `granted` has one item for each lease of `answer`.
+/// Adds batches and parent results to a claim response. `granted` has one item for each lease in `answer`.
 pub(super) fn reply(
     api: &Api,
     mut answer: v1::ClaimResult,
@@ -34,7 +34,7 @@ pub(super) fn reply(
     Reply::json(200, &answer)
 }
 
-/// `bytes_left`: how much of parents' results the claim may still carry.
+/// Adds a lease's batch and parent results. `bytes_left` is the response's remaining space for parent results.
 fn add_links(
     api: &Api,
     lease: &mut v1::Lease,

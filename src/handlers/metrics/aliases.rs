@@ -1,6 +1,5 @@
-//! The names that some metrics had in the first release, so that dashboards and alerts written then keep working.
-//!
-//! Callers: `metrics::node`. Each alias is derived from the series that replaced it.
+//! Exports some metrics under their names from the first release too, so that old dashboards and alerts keep working.
+//! Each alias is derived from the series that replaced it.
 
 use punctual_api::metrics::NodeMetric;
 use punctual_leader::figures::LeaderMetric;
@@ -24,7 +23,7 @@ punctual_leader::metrics! {
     }
 }
 
-/// The aliases of those of `figures` that have one.
+/// Derives the alias samples from the current metric samples.
 pub(crate) fn of(figures: &[Figure]) -> Vec<Figure> {
     let named = |name: &'static str| figures.iter().filter(move |it| it.metric.name == name);
     let mut all = Vec::new();

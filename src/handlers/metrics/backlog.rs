@@ -1,4 +1,4 @@
-//! The backlog of a queue, as an autoscaler needs it: the number of worker slots that the queue could use now.
+//! Computes a queue's backlog for autoscalers: the number of worker slots that the queue could use now.
 
 use punctual_base::ids::QueueNo;
 use punctual_base::time::Timestamp;

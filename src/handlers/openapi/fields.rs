@@ -1,7 +1,7 @@
-//! Bounds and defaults of the fields of requests, as the server applies them.
+//! Adds the limits and defaults of request fields to the OpenAPI schemas.
 //!
-//! Purpose: the types of `wire` name neither, so no number stands twice. Bounds come from `wire::limits`, defaults from
-//! `validate::defaults`. Callers: `openapi::schemas`, before it settles the schemas.
+//! Limits come from `wire::limits` and defaults from `validate::defaults`. The types of `wire` declare neither, so each
+//! number is defined once.
 
 use serde_json::{Map, Value};
 
@@ -9,7 +9,7 @@ use punctual_base::time::{Millis, duration};
 use punctual_validate::defaults;
 use punctual_wire::limits::{self, Bound};
 
-/// Query parameters that are one of a few words.
+/// Query parameters with a fixed set of values.
 pub(crate) const CHOICES: &[(&str, &[&str])] = &[
     ("cancel_open", &["request", "now"]),
     ("consistency", &["linearizable", "stale"]),
@@ -20,7 +20,8 @@ pub(crate) const CHOICES: &[(&str, &[&str])] = &[
 
 const NAME: &str = "^[a-z0-9][a-z0-9._-]{0,127}$";
 
-/// What texts look like, by the name of the header or of the part of a path; a field of a request may add `_id` to that.
+/// Regular expressions for strings, by header or path parameter name. They also apply to request fields with that name,
+/// with or without the suffix `_id`.
 pub(crate) const PATTERNS: &[(&str, &str)] = &[
     ("Idempotency-Key", "^[!-~]{1,256}$"),
     ("If-Match", r#"^(\*|"[0-9]+\.[0-9]+")$"#),
@@ -34,13 +35,13 @@ pub(crate) const PATTERNS: &[(&str, &str)] = &[
     ("worker", "^[!-~]{1,200}$"),
 ];
 
-/// The pattern of a text, if it has one.
+/// The regular expression for the string called `name`, if there is one.
 pub(super) fn pattern(name: &str) -> Option<&'static str> {
     let row = PATTERNS.iter().find(|(of, _)| *of == name);
     row.map(|(_, pattern)| *pattern)
 }
 
-/// Writes every bound and default into the schemas.
+/// Writes every limit and default into the schemas.
 pub(super) fn fill(schemas: &mut Map<String, Value>) {
     for (schema, name, row) in limits::FIELDS {
         if let Some(field) = field_of(schemas, schema, name) {
@@ -82,10 +83,10 @@ fn bound(field: &mut Map<String, Value>, row: &Bound) {
     } else if is("array") {
         ("minItems", "maxItems")
     } else if is("string") {
-        // What has so many bytes has no more characters.
+        // The limit is in bytes. It also holds for characters, because each takes at least one byte.
         ("minLength", "maxLength")
     } else {
-        // A duration is a text of its own type, so its range is told in words.
+        // JSON Schema cannot express a range for duration strings, so put it in the description.
         let [min, max] = [row.min, row.max].map(|ms| duration::format(Millis(ms)));
         let about = field.get("description").and_then(Value::as_str);
         let about = format!("{} From {min} to {max}.", about.unwrap_or_default());

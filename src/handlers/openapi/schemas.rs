@@ -1,12 +1,15 @@
-//! What the schemas say beyond the types of `wire`, in shapes that generators of clients can read.
+//! Normalises the schemas derived from the types of `wire`, so that they are accurate and client generators can read
+//! them.
 //!
-//! Purpose: those types are lenient, so that a client reads the answers of other versions. Derived from them alone, every
-//! field would be optional and have a default that nobody chose. Callers: `openapi`, once it has all schemas.
+//! Those types are lenient, so that a client can read responses from other versions. Without this module, every field
+//! would be optional and have an unintended default.
+//!
 //! Invariants, for every schema:
-//! 1. A choice has at least two members.
-//! 2. A default is a plain value of a field that a request may leave out; an object or a list is told in words.
-//! 3. A type that only requests use has no other fields than those described: the server refuses them.
-//! 4. A type that only answers use has all its fields in every answer, except those of [`MAY_LACK`].
+//! 1. A `oneOf`, `anyOf` or `allOf` has at least two members.
+//! 2. Only optional request fields have a `default`, and it is a scalar. Object and list defaults go in the
+//!    description.
+//! 3. A type used only in requests allows no additional fields, because the server rejects them.
+//! 4. A type used only in responses requires all its fields, except those in [`MAY_LACK`].
 
 use std::collections::BTreeSet;
 
@@ -17,7 +20,7 @@ use crate::openapi::fields;
 const PREFIX: &str = "#/components/schemas/";
 const ANY: &str = "#/components/schemas/Json";
 
-/// Fields that some answers leave out. The tests of the API compare every answer that they get with the document.
+/// Fields that some responses omit. The API tests check every response against the document.
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
     ("Batch", &["hosts"]),
@@ -76,14 +79,14 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Names of the schemas that calls use directly.
+/// Names of the schemas that routes use directly.
 #[derive(Debug, Default)]
 pub(super) struct Uses {
-    /// As bodies of requests.
+    /// Schemas of request bodies.
     pub sent: BTreeSet<String>,
-    /// As bodies of answers.
+    /// Schemas of response bodies.
     pub answered: BTreeSet<String>,
-    /// As objects that a merge patch changes.
+    /// Schemas of objects that accept a merge patch.
     pub patched: BTreeSet<String>,
 }
 
@@ -92,7 +95,7 @@ pub(super) fn patch_of(name: &str) -> String {
     format!("{name}Patch")
 }
 
-/// Makes the invariants true.
+/// Rewrites the schemas so that the invariants in the module documentation hold.
 pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
     for (name, schema) in schemas.iter_mut() {
         walk(schema, &mut plain);
@@ -122,7 +125,7 @@ pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
     add_warnings(schemas);
 }
 
-/// Describes the optional member that `Reply::warning_of` adds to these responses.
+/// Describes the optional field that `Reply::with_warnings` adds to these responses.
 fn add_warnings(schemas: &mut Map<String, Value>) {
     let warnings = serde_json::json!({
         "type": "array",
@@ -166,13 +169,13 @@ fn walk(schema: &mut Value, visit: &mut dyn FnMut(&mut Map<String, Value>)) {
     }
 }
 
-/// Puts the only member of a choice in the place of the choice.
+/// Replaces a `oneOf`, `anyOf` or `allOf` that has a single member with that member.
 fn plain(schema: &mut Map<String, Value>) {
     for key in ["oneOf", "anyOf", "allOf"] {
         let Some(Value::Array(members)) = schema.get_mut(key) else {
             continue;
         };
-        // Null is any JSON too: a choice of exactly one of the two would leave null to neither.
+        // The any-JSON schema already includes null. In a `oneOf` with both, null would match twice and be invalid.
         if members.iter().any(|member| member["$ref"] == ANY) {
             members.retain(|member| member["$ref"] == ANY);
         }
@@ -187,8 +190,8 @@ fn plain(schema: &mut Map<String, Value>) {
     }
 }
 
-/// What the server knows of an object stands in its `status`, which a request may repeat without effect. The derive
-/// macro drops `read_only` of a field that refers to another type.
+/// Marks an object's `status` as read-only; the server ignores it in requests. The derive macro drops `read_only` on
+/// fields that reference another type.
 fn mark_status(name: &str, schema: &mut Value) {
     let status = format!("{PREFIX}{name}Status");
     if let Some(Value::Object(field)) = schema.pointer_mut("/properties/status") {
@@ -199,7 +202,8 @@ fn mark_status(name: &str, schema: &mut Value) {
     }
 }
 
-/// The schemas that `roots` lead to through what `counts`, themselves included.
+/// Returns `roots` and all schemas that they reference, directly or indirectly. Skips the parts for which `counts` is
+/// false.
 fn reached(
     schemas: &Map<String, Value>,
     roots: &BTreeSet<String>,
@@ -229,7 +233,7 @@ fn reached(
     found
 }
 
-/// The server refuses fields that it does not know.
+/// Forbids additional properties, because the server rejects unknown fields.
 fn close(schema: &mut Value) {
     if let Value::Object(map) = schema
         && map.contains_key("properties")
@@ -238,7 +242,7 @@ fn close(schema: &mut Value) {
     }
 }
 
-/// The server always says how things are: no field is left out, but for a few, and none has a default.
+/// Marks the fields of a response schema as required, except those in [`MAY_LACK`], and removes their defaults.
 fn require_all(name: &str, schema: &mut Value) {
     let lacking = MAY_LACK.iter().find(|(of, _)| *of == name);
     let lacking = lacking.map_or(&[][..], |(_, fields)| *fields);
@@ -253,7 +257,7 @@ fn require_all(name: &str, schema: &mut Value) {
     schema["required"] = always.into();
 }
 
-/// Drops defaults that are never used, and tells those in words that generators refuse.
+/// Removes unused defaults. Moves object and list defaults into the description, because client generators reject them.
 fn tell_default(schema: &mut Map<String, Value>) {
     let required = schema.get("required").cloned().unwrap_or_default();
     if let Some(Value::Object(fields)) = schema.get_mut("properties") {
@@ -267,7 +271,7 @@ fn tell_default(schema: &mut Map<String, Value>) {
         }
     }
     let value = match schema.get("default") {
-        // Every field that may be left out may be null, and both mean the same.
+        // A null default adds nothing, because null means the same as omitting the field.
         Some(Value::Null) => None,
         Some(value @ (Value::Object(_) | Value::Array(_))) => Some(without_nulls(value)),
         _ => return,
@@ -280,7 +284,7 @@ fn tell_default(schema: &mut Map<String, Value>) {
     }
 }
 
-/// A field that is null says as much as one that is not there.
+/// Removes null fields, which mean the same as missing fields.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(map) => {

@@ -1,4 +1,4 @@
-//! Problems of batches and hosts that no failed execution shows.
+//! Finds problems with batches and hosts that do not show up as failed executions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use punctual_wire::{Concern, ConcernObject};
 const LIVE_FOR: Millis = Millis::minutes(2);
 /// The leader updates the time of a worker's last request at most this often.
 const SEEN_EVERY: Millis = Millis::secs(1);
-/// A host's latest workers, which are compared with all its others.
+/// The number of a host's most recently seen workers that are compared with all its other workers.
 const WORKERS_COMPARED: usize = 8;
 
 /// Batches that cannot submit a follow-up, replay a member or start a host.
@@ -76,7 +76,8 @@ pub(super) fn shared_host_names(api: &Api, rights: &Rights, now: Timestamp) -> V
     hosts.into_iter().filter_map(conflict).collect()
 }
 
-/// Whether two workers serve a common tenant from different machines at the same time. After a restart, they do not overlap.
+/// Whether two workers serve a common tenant from different machines at the same time. A restarted worker does not
+/// overlap with its predecessor.
 fn are_rivals(one: &WorkerSeen, other: &WorkerSeen) -> bool {
     let outlasts =
         |a: &WorkerSeen, b: &WorkerSeen| a.last_seen_at.plus(SEEN_EVERY) > b.first_seen_at;

@@ -1,4 +1,4 @@
-//! Deleting, pausing, resuming and triggering.
+//! Handles the endpoints that delete, pause, resume and trigger a schedule.
 
 use std::sync::Arc;
 

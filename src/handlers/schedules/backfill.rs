@@ -1,4 +1,4 @@
-//! The endpoint that starts a backfill of one schedule or of a chain.
+//! Handles the endpoint that starts a backfill of one schedule or of a chain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     began_reply(&api, &call, &done.await?, found)
 }
 
-/// Rejects the backfill of a chained schedule by itself.
+/// Rejects a backfill of a chained schedule without its parents.
 fn check_has_times(row: Schedule) -> Result<Schedule, Error> {
     let Some(parent) = row.spec.rule.parent_ids().first() else {
         return Ok(row);
@@ -142,7 +142,8 @@ fn chain_of(api: &Api, call: &Call, named: Schedule) -> Result<Vec<Schedule>, Er
     Ok(found.into_values().collect())
 }
 
-/// Rejects a range in which a time may have succeeded although history no longer says so: it would run again.
+/// Rejects a `skip_succeeded` range that is older than the retained history, because its successful times would run
+/// again.
 fn check_successes_are_kept(
     resident: &Resident,
     row: &Schedule,
@@ -185,7 +186,7 @@ fn count_backfill(
         issues.add(&At::Root.key("from"), "too_long", detail);
     }
     issues.finish()?;
-    // A time of a chain is visited even if the named schedule has succeeded, because others may not have.
+    // In a chain, count a time even if this schedule succeeded, because other schedules may not have.
     if !range.skip_succeeded || range.chain {
         return Ok(all);
     }

@@ -1,4 +1,4 @@
-//! The endpoint that shows a chain of schedules with their states in one run.
+//! Handles the endpoint that shows a chain of schedules, with each schedule's state in one run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use punctual_validate::convert::schedule::ledger_out;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
-/// A schedule's newest open executions that are searched for a run.
+/// Maximum number of a schedule's newest open executions that are searched for a run.
 const OPEN_SEARCHED: usize = 100;
 
 pub(super) fn route() -> Route {
@@ -57,7 +57,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &chain.await?)
 }
 
-/// Reads one schedule at a time, because the state machine waits while its state is held.
+/// Traverses a chain. It takes the state lock for one schedule at a time, because that lock blocks the state machine.
 struct Walk<'a> {
     api: &'a Api,
     call: &'a Call,
@@ -181,7 +181,8 @@ impl Walk<'_> {
         run: &ChainRun,
     ) -> Result<(), Error> {
         let open = status.open.iter().rev().take(OPEN_SEARCHED);
-        // The ledger has manual runs by the time of their trigger, which differs along a chain.
+        // Search the recent outcomes for manual runs. The history indexes them by trigger time, which differs along a
+        // chain.
         let manual = status
             .recent
             .iter()
@@ -229,7 +230,7 @@ impl Walk<'_> {
     }
 }
 
-/// A skipped manual run has no record in the ledger, so its cause is read from its parents' states.
+/// A skipped manual run is not in the occurrence history, so its cause is read from its parents' states.
 fn fill_manual_skip(node: &mut wire::ChainedSchedule, join: &Join) {
     node.state = Some("skipped".to_owned());
     for (parent, state) in &join.parents {

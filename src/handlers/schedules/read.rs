@@ -1,4 +1,4 @@
-//! Reading, listing, the ledger, and times that are still to come.
+//! Handles the endpoints that read and list schedules, their history and their upcoming times.
 
 use std::sync::Arc;
 
@@ -191,7 +191,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .map(|max| width::to_usize(max.saturating_sub(status.created_count)));
     let most = left.map_or(count, |left| left.min(count));
     let is_over = match compiled.after_end() {
-        // The one that is planned follows an end; those after it have no time yet.
+        // An `after_end` rule lists only one occurrence, so ask the rule whether more can follow.
         Some(_) => compiled.next(now).is_none(),
         // A chained schedule has no times of its own, but it never completes.
         None => occurrences.len() <= count && row.spec.rule.parents().is_none(),
@@ -286,9 +286,9 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     Reply::json(200, &page.await?)
 }
 
-/// First byte of a position among open executions, followed by the id of the last one shown.
+/// The first byte of a cursor position among the open executions. The last listed id follows it.
 const OPEN: u8 = b'o';
-/// First byte of a position in the ledger.
+/// The first byte of a cursor position in the occurrence history.
 const ENDED: u8 = b'f';
 
 fn open_record(found: &punctual_state::reader::Found) -> Option<v1::OccurrenceRecord> {
@@ -319,7 +319,7 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .as_ref()
         .is_some_and(|names| !names.is_empty());
     if has_calendars {
-        // One of them may have been written a moment ago, through another node.
+        // A calendar may have just been written through another node.
         api.consensus.read_barrier().await?;
     } else if body.tenant.is_some() && body.schedule_id.is_none() {
         issues.add(
@@ -348,10 +348,10 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let after = body.after.map_or(now, |i| i.0);
     let count = width::to_usize(count.into());
     let release = zones.release().to_owned();
-    // A thousand occurrences of an awkward rule take milliseconds.
+    // Offload this, because a thousand occurrences of a complex rule take milliseconds.
     let shown = api
         .long_read(move |_| {
-            // Warnings are about what is to come, wherever the times begin.
+            // Warnings always cover the future, even if the preview starts at another time.
             let preview = Preview {
                 warnings: compiled.warnings_from(now),
                 ..compiled.preview(&release, after, count)

@@ -1,4 +1,4 @@
-//! Creating and changing definitions.
+//! Handles the endpoints that create, replace and patch schedules.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// What a `PUT` or a patch asks for. `expect` comes with whether it is no more than the revision inside the body.
+/// Collects the parameters of a `PUT` or `PATCH`. `of_body` is true if `expect` comes only from the body's `revision`.
 fn put_of(
     call: &Call,
     body: Body,
@@ -82,8 +82,8 @@ async fn write(api: &Arc<Api>, call: &Call, put: Put) -> Result<Reply, Error> {
     written_reply(&done, &shown_after(api, call, (&tenant, &id), &done)?)
 }
 
-/// What the answer to a write of a schedule shows: the schedule as it was written, also to a repeat under the same key
-/// after others have changed it. `status` is always of now.
+/// The schedule to show in the response to a write. A replayed request gets the definition that it wrote, even if that
+/// has changed since. `status` is always current.
 pub(super) fn shown_after(
     api: &Api,
     call: &Call,
@@ -100,7 +100,7 @@ pub(super) fn shown_after(
     };
     let shown = read_schedule_of(api, call, tenant, id, written);
     match (shown, &done.outcome) {
-        // It was deleted since; a repeat still gets its first answer.
+        // The schedule has since been deleted, but a replayed request must still succeed.
         (Err(error), Outcome::Schedule { revision, .. })
             if error.code == Code::ScheduleNotFound =>
         {
@@ -129,7 +129,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let purpose = api.purpose(&call, None)?;
     let id = match &body.schedule_id {
         Some(id) => id.clone(),
-        // The same key mints the same name, so that a repeat finds the first one.
+        // Derive the name from the idempotency key, so that a retry refers to the same schedule.
         None => match purpose.key {
             Some(key) => format!("s-{:032x}", u128::from_be_bytes(key.hash)),
             None => format!(
@@ -147,7 +147,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
     if is_drawn && call.rehearsal.is_some() {
-        // The write will draw another.
+        // Omit the random name, because the real write will generate a different one.
         shown.0.schedule_id = None;
     }
     written_reply(&done, &shown)

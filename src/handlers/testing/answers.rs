@@ -1,7 +1,5 @@
-//! Every answer that a test gets is one that the document describes.
-//!
-//! Callers: the nodes of `testing` and `whole`, for every request. What a handler leaves out, adds or spells otherwise than
-//! the document fails the test that asked.
+//! Checks every response in the API tests against the OpenAPI document. A missing, extra or misspelt field fails the
+//! test that sent the request.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +11,7 @@ use punctual_api::call::Request;
 use punctual_api::dispatch::Origin;
 use punctual_api::routes::Matched;
 
-/// Asks, and fails unless the document allows the answer.
+/// Sends a request, and panics unless the response matches the OpenAPI document.
 pub(crate) async fn answer(api: &Arc<Api>, request: Request) -> Answered {
     let (method, path) = (request.method.clone(), request.path.clone());
     let answer = Answered::of(api.answer(request, Origin::Client).await);
@@ -35,7 +33,7 @@ fn check(api: &Api, method: &str, path: &str, answer: &Answered) {
     let schema = content.and_then(|all| all.values().next()?.get("schema"));
     if let Some(schema) = schema.filter(|_| answer.reply.content_type.contains("json"))
         && !answer.body.is_null()
-        // Who asks for a minimal answer has opted out of the schema.
+        // A response shaped by a `Prefer` header need not match the schema.
         && answer.reply.header("preference-applied").is_none()
         && let Err(wrong) = fits(document, schema, &answer.body)
     {

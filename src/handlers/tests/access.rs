@@ -1,4 +1,4 @@
-//! Who may make which call: every row of the table of calls, with every role, inside and outside its reach.
+//! Tests the permissions of every route, with every role, inside and outside a token's tenants and queues.
 
 mod several_nodes;
 
@@ -15,8 +15,8 @@ use crate::testing::{Answered, Node, each, request};
 use punctual_api::access::{FirstToken, Login};
 use punctual_api::routes::Route;
 
-/// Operations and who may: v(iewer), p(roducer), w(orker), o(perator), a(dmin); `*` every token, `-` everybody. Behind
-/// a `!`: not with a token that reaches only some tenants and queues. Written by hand, so that a change of a row is seen.
+/// Roles allowed per route: v(iewer), p(roducer), w(orker), o(perator), a(dmin); `*` any token; `-` no token needed.
+/// `!` excludes tokens limited to some tenants or queues. Kept by hand, so that changes to routes are noticed.
 const MATRIX: &[(&str, &str)] = &[
     ("abortOperation", "poa"),
     ("acceptClock", "a"),
@@ -215,7 +215,7 @@ const MATRIX: &[(&str, &str)] = &[
 
 const ROLES: [&str; 5] = ["viewer", "producer", "worker", "operator", "admin"];
 
-/// A node that asks for tokens, with the first one.
+/// Returns a node that requires tokens, and its admin token.
 pub(super) async fn guarded() -> (Node, String) {
     let node = Node::with_login(Login::Required);
     let root = node.first_token().await;
@@ -238,7 +238,7 @@ pub(super) async fn ask(
     node.ask_with(method, target, body, &headers).await
 }
 
-/// Creates a token; answers its secret.
+/// Creates a token and returns its secret.
 pub(super) async fn created(node: &Node, root: &str, body: &str) -> String {
     let made = ask(node, root, "POST", "/v1/tokens", body).await.must(201);
     made.body["secret"].as_str().unwrap().to_owned()
@@ -266,7 +266,7 @@ fn target(route: &Route, tenant: &str, queue: &str) -> String {
     names.replace("{node}", "9")
 }
 
-/// What a call came to, as far as it is about rights.
+/// The response's permission error code, or "let in" if it has none.
 fn verdict(answer: &Answered) -> &str {
     match answer.code() {
         code @ ("unauthenticated" | "forbidden") => code,
@@ -282,7 +282,6 @@ async fn every_call_is_let_in_or_denied_by_role_and_reach() {
     assert_eq!(matrix.keys().copied().collect::<BTreeSet<_>>(), routed);
     let mut tokens = Vec::new();
     for role in ROLES {
-        // Other tests cover what needs the permission to read payloads.
         let whole = format!(r#"{{"token": "{role}", "roles": ["{role}"], "payloads": true}}"#);
         tokens.push((role, false, created(&node, &root, &whole).await));
         if role != "admin" {
@@ -317,7 +316,7 @@ async fn every_call_is_let_in_or_denied_by_role_and_reach() {
                 if !is_bound || !route.pattern.contains(name) {
                     continue;
                 }
-                // One that is there and one that is not: the same answer.
+                // An inaccessible object gets the same response whether or not it exists.
                 let beyond = ask(
                     &node,
                     token,
@@ -485,7 +484,7 @@ async fn lists_show_what_the_token_reaches() {
     }
 }
 
-/// Who paused the cluster, a kind or somebody's queue, and why, is for those who may read it there.
+/// The author and reason of a pause are shown only to callers who may read the paused object.
 #[tokio::test]
 async fn an_explanation_tells_no_more_than_other_calls() {
     let (node, root) = guarded().await;

@@ -1,4 +1,5 @@
-//! Who goes next: keys, slots, ageing, preferences, unique keys. The examples are those of docs/concepts/fairness.md.
+//! Tests which job runs next: concurrency keys, slots, ageing, worker preferences and unique keys. The examples come
+//! from docs/concepts/fairness.md.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(super) fn of_the_page(heading: &str) -> Value {
 }
 
 impl Nodes {
-    /// Submits `count` like `work`, to queue `q` unless it names another; they are called `name-0` and so on.
+    /// Submits `count` copies of `work`, with the ids `name-0`, `name-1` and so on. The default queue is `q`.
     pub(super) async fn add(&self, name: &str, count: usize, work: &Value) {
         let item = |n| {
             let mut item =
@@ -41,7 +42,7 @@ impl Nodes {
         self.cluster.pass(2).await;
     }
 
-    /// Claims all that may go, which must be `ids`.
+    /// Claims all available jobs, and asserts that their ids are `ids`.
     pub(super) async fn gives(&self, ids: &[&str]) -> Vec<Value> {
         let body = json!({"worker_id": "w", "max": 100, "wait_ms": 200, "lease_ms": 900_000});
         let mut all = Vec::new();
@@ -70,7 +71,7 @@ impl Nodes {
             .to_string()
     }
 
-    /// The first node leads again, and has forgotten everything.
+    /// Moves leadership away from the first node and back, which discards that leader's memory.
     pub(super) async fn fail_over(&self) {
         for node in [1, 0] {
             self.cluster.elect(node);
@@ -173,7 +174,7 @@ async fn work_that_takes_several_slots_is_not_overtaken() {
     }
 }
 
-/// Urgent work comes at 110 % of what can be done, for half an hour.
+/// High-priority jobs arrive at 110 % of the workers' capacity for half an hour.
 #[tokio::test(start_paused = true)]
 async fn with_ageing_low_priorities_start_within_their_bound() {
     for (ages, key) in [(true, None), (true, Some("db")), (false, None)] {
@@ -204,7 +205,7 @@ async fn with_ageing_low_priorities_start_within_their_bound() {
             .pieces_of("default")
             .filter(|piece| piece.id.starts_with("low"));
         let began: Vec<_> = low.map(|piece| piece.began / 1_000).collect();
-        // Before them goes what was due in the first nine minutes: 56 pieces of 11 s.
+        // The urgent jobs of the first nine minutes run before the low-priority ones: 56 jobs of 11 s each.
         assert_eq!(began.len(), if ages { 10 } else { 0 });
         assert!(began.iter().all(|at| (600..740).contains(at)), "{began:?}");
         let notes = nodes.execution("low-0:explain").await["notes"].to_string();
@@ -236,7 +237,7 @@ async fn a_new_leader_finds_aged_work_behind_a_backlog_and_in_other_tenants() {
         )
         .await;
     nodes.fail_over().await;
-    // The first claim has the lines read.
+    // The first claim makes the new leader load the ready queues.
     nodes
         .good(
             &format!("POST {CLAIM}"),

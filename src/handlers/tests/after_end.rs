@@ -1,4 +1,4 @@
-//! Rules that count from the end of the previous execution.
+//! Tests `after_end` rules, which schedule each run relative to the end of the previous one.
 
 use serde_json::{Value, json};
 
@@ -55,14 +55,14 @@ async fn each_occurrence_follows_the_end_of_the_one_before() {
     assert_eq!(none.body["occurrences"], json!([]));
     assert_eq!(none.body["exhausted"], false);
     assert_eq!(none.body["warnings"][0]["code"], "depends_on_executions");
-    // An edit while it runs is no edit of a rule without a future.
+    // An edit during a run is accepted, although the rule has no next occurrence yet.
     put(&node, json!({"priority": 7})).await;
     node.wait(Millis::minutes(3));
     end(&node, &open(&node).await).await;
     let after = get(&node).await;
     let planned = "2026-03-01T08:23:00.000Z";
     assert_eq!(after["status"]["next"]["nominal_at"], planned);
-    // Nor does one put the next occurrence off.
+    // An edit does not postpone the next occurrence.
     node.wait(Millis::minutes(5));
     let edited = put(&node, json!({"priority": 8})).await;
     assert_eq!(edited["status"]["next"]["nominal_at"], planned);

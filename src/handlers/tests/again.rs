@@ -1,4 +1,4 @@
-//! Dead letters that run again or go, and waiting work whose time is moved.
+//! Tests replaying and discarding dead letters, and rescheduling waiting executions.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::whole::{EXECUTIONS, Nodes, reference};
 
 const DISCARD: &str = "/v1/tenants/default/dead-letters:discard";
 
-/// Submits `id` to queue `q` and lets it fail for good.
+/// Submits `id` to queue `q` and fails it permanently.
 async fn dead(nodes: &Nodes, id: &str) {
     let body = json!({"execution_id": id, "kind": "a", "queue": "q", "payload": {"n": 1.50}, "priority": 7,
         "retry": {"max_attempts": 1}});
@@ -60,7 +60,7 @@ async fn a_dead_letter_is_replayed_once_and_both_name_each_other() {
     let open = format!("{EXECUTIONS}/{id}:replay");
     let refused = nodes.ask(0, "POST", &open, &Value::Null).await.must(409);
     assert_eq!(refused.code(), "not_dead_lettered");
-    // A replay is more work like any other.
+    // A replay counts against the queue's limits like any submission.
     nodes
         .good("PUT /v1/queues/q", &json!({"max_pending": 1}))
         .await;

@@ -1,4 +1,4 @@
-//! The call that sends a backup: what is in it, how many at a time, and what ends it.
+//! Tests the backup endpoint: the archive's content, the concurrency limit and timeouts.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use punctual_wire::limits::BACKUPS_AT_ONCE;
 
 const CALL: &str = "/v1/cluster/backup";
 
-/// The bytes of an answer in pieces, as far as they came.
+/// Reads a streamed body. Returns the bytes received and the announced length.
 async fn body(reply: &Reply) -> (Vec<u8>, u64) {
     let pieces = reply.pieces.clone().expect("pieces");
     let mut source = pieces.take().expect("taken once");
@@ -48,7 +48,7 @@ async fn a_backup_is_an_archive_of_the_announced_length_that_ends_with_its_manif
     assert_eq!(head.reply.pieces, None);
 }
 
-/// Asks until the place of a backup that has just ended is free.
+/// Retries the request until a finished download has released its slot.
 async fn freed(node: &Node) -> Answered {
     loop {
         let answer = node.ask("GET", CALL, "").await;

@@ -1,4 +1,4 @@
-//! Brakes as people set and see them.
+//! Tests configuring and observing circuit breakers through the API.
 
 use serde_json::{Value, json};
 

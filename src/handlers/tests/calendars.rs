@@ -1,4 +1,4 @@
-//! Named calendars and zone data, over the real leader. The clock starts on Sunday, 1 March 2026, at 08:00 UTC.
+//! Tests calendars and time zone data with the real leader. The clock starts on Sunday, 1 March 2026, at 08:00 UTC.
 
 use serde_json::{Value, json};
 
@@ -38,7 +38,7 @@ async fn exclude(node: &Node, days: &[u8]) {
     .await;
 }
 
-/// Sets the clock to a time of March such as `02T09:00`, and waits until everything is planned and fired.
+/// Sets the clock to a day and time in March, such as `02T09:00`, and waits until everything is planned and fired.
 async fn go_to(node: &Node, time: &str) {
     let at = Timestamp::parse_rfc3339(&format!("2026-03-{time}:00Z")).unwrap();
     node.wait(at.since(node.api.leader.now()));
@@ -105,7 +105,7 @@ async fn a_holiday_is_previewed_then_moves_its_schedules_and_is_recorded() {
         (each(&users, "schedule_id"), &users[0]["generation"]),
         (vec!["s"], &json!(1))
     );
-    // Taking them back catches nothing up, and forgets no skip.
+    // Removing the excluded dates neither runs the skipped times nor erases their records.
     go_to(&node, "01T12:00").await;
     exclude(&node, &[]).await;
     go_to(&node, "01T12:01").await;

@@ -1,4 +1,4 @@
-//! Faults of other schedulers, told as they were reported there.
+//! Tests schedule writes for bugs that users have reported in other schedulers.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::testing::Node;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/x";
 
-/// A client's zero must not be taken for "nothing said", nor the other way round.
+/// A zero must not be treated as an omitted field, nor an omitted field as zero.
 #[tokio::test]
 async fn zero_and_missing_are_different() {
     let node = Node::leading();
@@ -28,7 +28,7 @@ async fn zero_and_missing_are_different() {
     assert_eq!(put.body["misfire"]["catch_up_window"], Value::Null);
 }
 
-/// Clients in a crash loop put the same definition for ever.
+/// Clients in a crash loop send the same definition again and again.
 #[tokio::test]
 async fn an_identical_upsert_moves_neither_generation_nor_next_time_nor_phase() {
     let node = Node::leading();
@@ -80,7 +80,7 @@ async fn concurrent_upserts_of_one_schedule_all_end_well() {
     assert_eq!(now.body["generation"], accepted);
 }
 
-/// A tick between read and write must not fail a conditional edit.
+/// A schedule that fires between a read and a conditional write must not make the write fail.
 #[tokio::test]
 async fn firing_does_not_fail_a_conditional_edit() {
     let node = Node::leading();

@@ -1,4 +1,4 @@
-//! Patches, names, instants, keys, cursors and bulk calls at their edges.
+//! Tests edge cases of patches, names, timestamps, idempotency keys, cursors and bulk requests.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ const SCHEDULE: &str = "/v1/tenants/default/schedules/x";
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
-/// A merge patch says by `null` what goes; a misspelt removal must not pass for a done one.
+/// In a merge patch, `null` removes a field. A misspelt field name must be rejected, not ignored.
 #[tokio::test]
 async fn a_patch_names_only_what_there_is() {
     let node = Node::leading();
@@ -43,7 +43,7 @@ async fn a_patch_names_only_what_there_is() {
     }
 }
 
-/// Instants at the ends of time are stored, or refused with their place; nothing overflows.
+/// Extreme timestamps are either stored, or rejected with the field's name. Nothing overflows.
 #[tokio::test]
 async fn instants_at_the_ends_of_time_are_taken_or_refused() {
     let node = Node::leading();
@@ -111,7 +111,8 @@ async fn instants_at_the_ends_of_time_are_taken_or_refused() {
     }
 }
 
-/// Names may be percent-encoded in a path; an invalid name is refused or not found, never another object.
+/// Names in a path may be percent-encoded. An invalid name is rejected or not found, and never refers to another
+/// object.
 #[tokio::test]
 async fn names_in_paths_are_decoded_once_and_checked() {
     let node = Node::leading();
@@ -170,11 +171,11 @@ async fn names_in_paths_are_decoded_once_and_checked() {
     }
 }
 
-/// One id is one execution, however many ask for it at once, also after it has ended.
+/// Submissions with the same id create one execution, even if they are concurrent or arrive after it has ended.
 #[tokio::test]
 async fn a_chosen_id_is_one_execution_whoever_asks_and_when() {
     let node = Node::leading();
-    // The order of members and the space between them say nothing.
+    // Field order and whitespace do not matter.
     let body = |n: usize| {
         let kind = if n % 5 == 4 { "b" } else { "a" };
         let payload = [r#"{"a":1,"b":2}"#, r#"{ "b":2, "a":1 }"#][n % 2];
@@ -218,7 +219,7 @@ async fn a_chosen_id_is_one_execution_whoever_asks_and_when() {
     node.ask("POST", EXECUTIONS, &bodies[0]).await.must(201);
 }
 
-/// Above a bound nothing of a bulk call is done, and the answer says the bound.
+/// A bulk request over its limit has no effect, and the error states the limit.
 #[tokio::test]
 async fn bulk_calls_above_their_bound_do_nothing_and_name_it() {
     let node = Node::leading();
@@ -299,7 +300,8 @@ async fn what_a_claim_names_is_bounded() {
     }
 }
 
-/// An idempotency key belongs to tenant, method and path; a repeat answers the first result whatever has happened since.
+/// An idempotency key is scoped to tenant, method and path. A retry returns the first result, whatever has happened
+/// since.
 #[tokio::test]
 async fn a_key_repeats_deletions_and_changes_too() {
     let node = Node::leading();
@@ -324,7 +326,7 @@ async fn a_key_repeats_deletions_and_changes_too() {
         assert_eq!(again.header("idempotency-replayed"), "true", "{target}");
         node.ask("DELETE", &target, "").await.must(404);
     }
-    // The put of long ago is answered as it was, and makes nothing anew.
+    // Retrying the first `PUT` returns its original response, and does not recreate the schedule.
     let put = node.ask_with("PUT", SCHEDULE, every, &key).await.must(201);
     assert_eq!(put.header("idempotency-replayed"), "true");
     node.ask("GET", SCHEDULE, "").await.must(404);
@@ -335,7 +337,7 @@ async fn a_key_repeats_deletions_and_changes_too() {
     assert_eq!(other.code(), "idempotency_conflict");
     let detail = other.body["detail"].as_str().unwrap();
     assert!(detail.contains("response was revision"), "{detail}");
-    // Without a look ahead: apply finds this one.
+    // Queue writes do not check the key in advance, so the state machine detects this conflict.
     let target = "/v1/queues/twice";
     let made = node.ask_with("PUT", target, "{}", &key).await.must(201);
     let other = node
@@ -348,7 +350,7 @@ async fn a_key_repeats_deletions_and_changes_too() {
         detail.contains(&format!("revision \"{revision}\"")),
         "{detail}"
     );
-    // A refusal is not kept: the same key may succeed later.
+    // Rejections are not stored, so the same key may succeed later.
     let body = r#"{"kind":"a","queue":"small"}"#;
     node.ask("PUT", "/v1/queues/small", r#"{"max_pending":0}"#)
         .await
@@ -362,7 +364,7 @@ async fn a_key_repeats_deletions_and_changes_too() {
         .must(201);
 }
 
-/// A cursor works for the list and the filters that it came from, and nothing else passes for one.
+/// A cursor works only for the list and filters that it came from. Any other value is rejected.
 #[tokio::test]
 async fn a_cursor_is_good_for_its_own_list_only() {
     let node = Node::leading();
@@ -418,7 +420,7 @@ async fn a_cursor_is_good_for_its_own_list_only() {
     );
 }
 
-/// A page holds no more than was asked for, whatever is open; all pages together hold everything once.
+/// No page exceeds the requested size, even with open executions. Together, the pages contain each item once.
 #[tokio::test]
 async fn pages_of_a_ledger_are_as_long_as_asked_for() {
     let node = Node::leading();

@@ -1,4 +1,4 @@
-//! A dry run answers what the write would: the same refusal, or the same outcome, and nothing changes.
+//! Tests that a dry run returns the same error or outcome as the real write, and changes nothing.
 
 use serde_json::{Value, json};
 
@@ -6,8 +6,9 @@ use crate::testing::{Answered, Node};
 
 const T: &str = "/v1/tenants/default";
 
-/// A node where much is taken: queue `full` has no room, `closed` is another's, tenant `small` may have one schedule;
-/// `daily` is blocked by its own execution, execution `e` is open and `done` final, key `u` is held.
+/// A node set up to cause conflicts. Queue `full` is full, queue `closed` belongs to another tenant, and tenant `small`
+/// may have one schedule. Schedule `daily` is blocked by its own execution. Execution `e` is open and holds the unique
+/// key `u`, and `done` has finished.
 async fn furnished() -> Node {
     let node = Node::leading();
     for (method, target, body) in [
@@ -59,7 +60,7 @@ async fn furnished() -> Node {
     node
 }
 
-/// Method, target, body, `If-Match`, and the code of the refusal (empty: none).
+/// Method, path, body, `If-Match` value, and the expected error code (empty for success).
 type Write = (
     &'static str,
     &'static str,
@@ -339,7 +340,7 @@ async fn send(node: &Node, write: &Write, target: &str) -> Answered {
     node.ask_with(method, target, body, &headers[..count]).await
 }
 
-/// Everything that a caller could see of the node's state.
+/// A snapshot of the node's state as a client sees it.
 async fn image(node: &Node) -> Vec<Value> {
     let mut image = Vec::new();
     for target in [
@@ -374,7 +375,7 @@ async fn a_dry_run_refuses_what_the_write_would_refuse_and_changes_nothing() {
             "" => {
                 assert!(dry.status < 300 && real.status < 300, "{method} {target}");
                 assert_eq!(dry.header("x-dry-run"), "true", "{method} {target}");
-                // A trigger, a resume and a cancel say what they did in their bodies.
+                // Trigger, resume and cancel report their outcome in the body, not in `X-Outcome`.
                 if !target.contains(':') {
                     assert_eq!(
                         dry.header("x-outcome"),

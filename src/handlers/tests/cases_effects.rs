@@ -1,4 +1,4 @@
-//! Fields that are accepted take effect: each is set through the API and seen at work.
+//! Tests that accepted fields take effect: each test sets fields through the API and observes the behaviour.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ async fn submit(nodes: &Nodes, id: &str, more: Value) {
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
 }
 
-/// Ids that a claim of queue `q` gets, with these fields.
+/// Claims from queue `q` with the extra fields in `more`, and returns the leases.
 async fn claim(nodes: &Nodes, more: Value) -> Vec<Value> {
     let mut body = json!({"worker_id": "w", "wait_ms": 0, "max": 100});
     let fields = more.as_object().cloned().unwrap_or_default();
@@ -81,7 +81,7 @@ async fn every_field_of_a_claim_takes_effect() {
     nodes.cluster.pass(1_600).await;
     let shown = nodes.execution("gpu").await;
     assert_eq!(shown["attempts"][0]["outcome"], "start_unconfirmed");
-    // Reports are applied first, under the same call; queues are served in their order.
+    // Reports inside a claim are applied first, and queues are served in the order listed.
     for (id, queue) in [("late", "second"), ("early", "first")] {
         submit(&nodes, id, json!({"queue": queue})).await;
     }
@@ -143,7 +143,7 @@ async fn every_limit_of_a_tenant_takes_effect() {
             .await;
         assert_eq!(answer.status, status);
     }
-    // A rate of one a second lets the other three go one by one.
+    // At a rate of one per second, the other three jobs are granted one at a time.
     nodes
         .good(
             &format!("PUT {tenant}"),
@@ -162,7 +162,7 @@ async fn every_limit_of_a_tenant_takes_effect() {
     );
 }
 
-/// Tenants share a queue by weight; the queue's own weights stand over theirs.
+/// Tenants share a queue by weight. Weights set on the queue override the tenants' own weights.
 #[tokio::test(start_paused = true)]
 async fn weights_share_a_queue_and_its_order_can_put_priority_first() {
     let nodes = Nodes::two(402).await;
@@ -199,7 +199,7 @@ async fn weights_share_a_queue_and_its_order_can_put_priority_first() {
     }
 }
 
-/// One execution in each state, named after it; answers the leases of `dead`, `failing` and `holder`.
+/// Creates one execution in each state, named after that state. Returns the leases of `dead`, `failing` and `holder`.
 async fn one_in_each_state(nodes: &Nodes) -> Vec<Value> {
     nodes
         .good("PUT /v1/tenants/default/keys/k", &json!({"max_leased": 1}))
@@ -266,7 +266,8 @@ async fn a_cancel_reaches_every_state_through_any_node() {
             "{id}"
         );
     }
-    // The one that runs is told; that it gives up ends it, and nothing is claimed any more.
+    // The running job's worker learns of the cancellation. Releasing the lease ends the job, and nothing is left to
+    // claim.
     let holder = reference(&leases[2]);
     let told = nodes.say("w", "renew", std::slice::from_ref(&holder)).await;
     assert_eq!(told[0]["cancel_requested"], true);
@@ -295,7 +296,7 @@ async fn a_cancel_reaches_every_state_through_any_node() {
     nodes.cluster.check();
 }
 
-/// Totals of a schedule add up, whatever became of its executions.
+/// A schedule's totals add up, however its executions ended.
 #[tokio::test(start_paused = true)]
 async fn the_totals_of_a_schedule_add_up() {
     let nodes = Nodes::two(404).await;
@@ -351,7 +352,8 @@ async fn is_there(nodes: &Nodes, id: &str) -> bool {
     nodes.ask(0, "GET", &target, &Value::Null).await.status == 200
 }
 
-/// Each class of ended work is kept as long as its queue says; the schedule keeps its last outcomes and its next time.
+/// Finished executions are kept for the queue's retention period for their outcome. The schedule keeps its last
+/// outcomes and its next time.
 #[tokio::test(start_paused = true)]
 async fn each_class_of_ended_work_has_its_own_retention() {
     let nodes = Nodes::two(405).await;
@@ -405,7 +407,7 @@ async fn each_class_of_ended_work_has_its_own_retention() {
     assert!(shown["status"]["next"]["nominal_at"].is_string());
 }
 
-/// Work that nobody takes grows older although nothing else happens, and that can be seen.
+/// The reported age of an unclaimed job grows even while the cluster is idle.
 #[tokio::test(start_paused = true)]
 async fn the_age_of_waiting_work_grows_in_a_quiet_cluster() {
     let nodes = Nodes::two(406).await;
@@ -424,7 +426,7 @@ async fn the_age_of_waiting_work_grows_in_a_quiet_cluster() {
     }
 }
 
-/// More failures in a row than any exponent can count: each delay is above zero and within the bound.
+/// Even after enough failures to overflow the exponent, each retry delay is above zero and within `max_backoff`.
 #[tokio::test(start_paused = true)]
 async fn more_than_a_thousand_failures_in_a_row_are_retried_within_the_bound() {
     let nodes = Nodes::two(407).await;
@@ -454,7 +456,7 @@ async fn more_than_a_thousand_failures_in_a_row_are_retried_within_the_bound() {
     nodes.cluster.check();
 }
 
-/// However an execution ends, it is one record with one reason, and who ended it by hand is in the audit log.
+/// However an execution ends, it has one record with one reason. The audit log names any user who ended it.
 #[tokio::test(start_paused = true)]
 async fn each_end_is_one_record_that_says_why() {
     let nodes = Nodes::two(408).await;

@@ -1,5 +1,4 @@
-//! What dead workers and changes of leader leave behind: nothing that would not be there without them. With faults that others
-//! had.
+//! Tests that worker crashes and leader changes have no lasting effects. Includes bugs reported in other schedulers.
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use super::whole::{EXECUTIONS, Nodes, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-/// Nobody leads for a while, and then `node` does.
+/// Removes the leader, waits `after_ms`, and elects `node`.
 async fn fail_over(nodes: &Nodes, node: u64, after_ms: u64) {
     nodes.cluster.depose();
     nodes.cluster.pass(after_ms).await;
@@ -64,13 +63,13 @@ async fn a_limit_holds_over_dead_workers_and_changes_of_leader() {
     let done = crew.until_done(20, 80_000).await;
     assert_eq!(crew.most_at_once(), 1);
     for pair in done.windows(2) {
-        // The work, and at most a change of leader.
+        // The gap between starts is the job's duration plus at most one leader change.
         assert!(pair[1].began <= pair[0].began + 7_000, "{pair:?}");
     }
     nodes.cluster.check();
 }
 
-/// Work ends in every way there is; in the end nothing is held of any limit.
+/// Jobs end in every possible way, and afterwards no concurrency slot is still in use.
 #[tokio::test(start_paused = true)]
 async fn no_slot_is_lost_whatever_ends_the_work() {
     let nodes = Nodes::two(601).await;
@@ -107,7 +106,7 @@ async fn no_slot_is_lost_whatever_ends_the_work() {
                     let cancel = format!("POST {EXECUTIONS}/{id}:cancel");
                     nodes.good(&cancel, &json!({"mode": "now"})).await;
                 }
-                // It is never heard of again.
+                // The worker never reports this lease.
                 _ => {}
             }
         }
@@ -132,7 +131,7 @@ async fn no_slot_is_lost_whatever_ends_the_work() {
     nodes.cluster.check();
 }
 
-/// Firing, expiry, retries, rates, delayed work and retention: all go on, none only later.
+/// After a leader change, firing, lease expiry, retries, rate limits, delayed jobs and retention all continue on time.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_does_everything_that_the_former_one_did() {
     let nodes = Nodes::two(602).await;
@@ -198,7 +197,7 @@ async fn every_schedule_goes_on_after_every_change_of_leader() {
     };
     for n in 0..5 {
         fail_over(&nodes, (n + 1) % 2, 500 + n * 5_000).await;
-        // What was missed is caught up first.
+        // Let the new leader catch up on missed occurrences first.
         nodes.cluster.pass(1_000).await;
         let before = created().await;
         nodes.cluster.pass(10_100).await;
@@ -241,7 +240,7 @@ async fn what_runs_over_a_change_of_leader_keeps_its_schedule_from_starting_more
     assert_eq!(nodes.claim(0, "w", 5, 10_500).await.len(), 1);
 }
 
-/// A resource that remembers the highest token is safe from whoever had the work before.
+/// Fencing tokens only grow, so an external system that remembers the highest one can reject an earlier lease holder.
 #[tokio::test(start_paused = true)]
 async fn tokens_of_an_execution_and_of_a_key_only_grow() {
     let nodes = Nodes::two(605).await;
@@ -268,7 +267,7 @@ async fn tokens_of_an_execution_and_of_a_key_only_grow() {
     }
 }
 
-/// Renewed work goes on as long as it takes; only a limit of its own ends it, by name.
+/// A job that renews its lease may run indefinitely. Only its own timeout ends it, and is given as the reason.
 #[tokio::test(start_paused = true)]
 async fn long_work_is_one_attempt_also_over_a_change_of_leader() {
     let nodes = Arc::new(Nodes::two(606).await);
@@ -347,7 +346,7 @@ async fn a_pause_holds_everything_whatever_becomes_of_leaders_and_workers() {
     assert_eq!(nodes.claim(0, "w", 100, 1_000).await.len(), 40);
 }
 
-/// An edit and a tick never mix: each execution is of one definition, and no edit that was answered is missing.
+/// Edits and firing do not interleave: each execution uses exactly one definition, and no acknowledged edit is lost.
 #[tokio::test(start_paused = true)]
 async fn each_occurrence_runs_the_definition_that_was_there_when_it_came() {
     let nodes = Nodes::two(608).await;
@@ -384,7 +383,8 @@ async fn each_occurrence_runs_the_definition_that_was_there_when_it_came() {
     nodes.cluster.check();
 }
 
-/// After a stormy time each skipped occurrence names an execution that is really in the way, and nothing runs for ever.
+/// After many random faults, each skipped occurrence names an execution that really blocked it, and no job runs
+/// forever.
 #[tokio::test(start_paused = true)]
 async fn after_a_storm_lists_and_reasons_are_true() {
     let nodes = Nodes::two(609).await;

@@ -1,5 +1,5 @@
-//! What is sent and not meant: zero, nothing, too much, twice, misspelt. It works as said or is refused by name; it is
-//! never taken and then ignored.
+//! Tests zero, missing, oversized, duplicate and misspelt values. Each either takes effect or is rejected with the
+//! field's name. None is silently ignored.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::testing::Node;
 const SCHEDULE: &str = "/v1/tenants/default/schedules/x";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
-/// `null` says as much as nothing, for every field of every definition.
+/// For every field of every definition, `null` means the same as omitting the field.
 #[tokio::test]
 async fn null_is_the_default_for_every_field_of_a_definition() {
     let node = Node::leading();
@@ -73,7 +73,7 @@ async fn null_is_the_default_for_every_field_of_a_definition() {
     }
 }
 
-/// (call, body, pointer): an empty, wrong, huge or negative value where another kind of value belongs.
+/// Requests with an empty, mistyped, huge or negative value: endpoint, body, and the error's JSON pointer.
 const WRONG: &[(&str, &str, &str)] = &[
     (
         "PUT /v1/tenants/default/schedules/x",
@@ -399,7 +399,7 @@ async fn a_value_of_another_kind_or_size_is_refused_with_its_place() {
     node.ask("GET", "/v1/queues/q", "").await.must(404);
 }
 
-/// (method, target, body, header, value): a header that the call would not act upon.
+/// Requests with a header that the endpoint cannot honour: method, path, body, header and value.
 const HEADERS: &[(&str, &str, &str, &str, &str)] = &[
     (
         "POST",
@@ -549,7 +549,7 @@ async fn a_header_that_a_call_would_ignore_is_refused() {
     );
 }
 
-/// A read that waits for a result asks for freshness like any other.
+/// A long poll checks `consistency` and `min_index` like any other read.
 #[tokio::test(start_paused = true)]
 async fn parameters_of_freshness_hold_for_a_read_that_waits() {
     let node = Node::leading();

@@ -1,10 +1,11 @@
-//! Leases, reports, retries and cancellation as workers live through them, with faults that others had.
+//! Tests leases, reports, retries and cancellation from a worker's point of view. Includes bugs reported in other
+//! schedulers.
 
 use serde_json::{Value, json};
 
 use super::whole::{CLAIM, EXECUTIONS, Nodes, reference};
 
-/// Submits one execution of queue `q` and answers its id.
+/// Submits one execution to queue `q`, with the extra fields in `more`.
 async fn submit(nodes: &Nodes, id: &str, more: Value) {
     let mut body = json!({"execution_id": id, "kind": "a", "queue": "q"});
     let fields = more.as_object().cloned().unwrap_or_default();
@@ -12,7 +13,7 @@ async fn submit(nodes: &Nodes, id: &str, more: Value) {
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
 }
 
-/// The lease of the one execution that can be had.
+/// Claims one execution and returns its lease, if any is available.
 async fn one_lease(nodes: &Nodes, worker: &str, lease_ms: u64, wait_ms: u64) -> Option<Value> {
     let body = json!({"worker_id": worker, "wait_ms": wait_ms, "lease_ms": lease_ms});
     let answer = nodes.good(&format!("POST {CLAIM}"), &body).await;
@@ -30,7 +31,7 @@ fn now(nodes: &Nodes) -> u64 {
     punctual_base::time::Clock::monotonic(nodes.cluster.clock.as_ref()).0
 }
 
-/// A worker with many leases is told about each of them.
+/// A renewal of several leases returns a result for each one.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_of_many_answers_each_and_the_one_left_out_expires_alone() {
     let nodes = Nodes::two(200).await;
@@ -72,11 +73,11 @@ async fn a_renewal_of_many_answers_each_and_the_one_left_out_expires_alone() {
     ] {
         assert_eq!(nodes.execution(id).await["state"], state, "{id}");
     }
-    // The stale word for e2 changed nothing either way: it was not renewed.
+    // The stale renewal of e2 had no effect, so its lease expired.
     assert_eq!(nodes.execution("e2").await["state"], "backing_off");
 }
 
-/// A lease is neither shorter nor much longer than it says, and says how long it is.
+/// A lease states its duration, and expires neither earlier nor much later.
 #[tokio::test(start_paused = true)]
 async fn each_lease_ends_at_its_own_time() {
     let nodes = Nodes::two(201).await;
@@ -122,7 +123,7 @@ async fn each_lease_ends_at_its_own_time() {
     }
 }
 
-/// Who missed the deadline has lost the lease, also when nobody else has taken the work.
+/// A worker that misses the deadline loses the lease, even if no other worker has claimed the job.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_after_the_deadline_is_refused_whether_or_not_another_waits() {
     for another in [false, true] {
@@ -160,7 +161,7 @@ async fn a_renewal_after_the_deadline_is_refused_whether_or_not_another_waits() 
     }
 }
 
-/// The clock of a worker's machine cannot matter: no call of a worker carries an instant, and answers carry lengths.
+/// A worker's clock must not matter: its requests contain no timestamps, and responses give durations.
 #[tokio::test]
 async fn no_call_of_a_worker_says_what_time_it_is() {
     let node = crate::testing::Node::leading();
@@ -197,7 +198,7 @@ async fn no_call_of_a_worker_says_what_time_it_is() {
     }
 }
 
-/// A result that is too long must not make the work be done again.
+/// An oversized result must not cause the job to run again.
 #[tokio::test(start_paused = true)]
 async fn an_oversized_word_leaves_the_lease_as_it_was() {
     let nodes = Nodes::two(203).await;
@@ -221,7 +222,7 @@ async fn an_oversized_word_leaves_the_lease_as_it_was() {
     let done = nodes.say("w", "complete", &[item]).await;
     assert_eq!(done[0]["state"], "succeeded");
     assert_eq!(nodes.execution("e").await["attempts_started"], 1);
-    // An error is cut instead: however long it is, the failure is on record.
+    // An oversized error is truncated instead of rejected, so the failure is always recorded.
     submit(&nodes, "f", json!({})).await;
     let lease = one_lease(&nodes, "w", 10_000, 1_000).await.unwrap();
     let error =
@@ -236,7 +237,7 @@ async fn an_oversized_word_leaves_the_lease_as_it_was() {
     assert_eq!(shown["attempts"][0]["error"]["type"], "T");
 }
 
-/// Work that kills its worker says nothing; the attempts are counted all the same, and the rest of the queue goes on.
+/// A job that crashes its worker is never reported. Its attempts still count, and the queue's other jobs keep running.
 #[tokio::test(start_paused = true)]
 async fn work_that_kills_its_workers_ends_as_a_dead_letter_that_names_them() {
     let nodes = Nodes::two(204).await;
@@ -315,7 +316,7 @@ async fn a_lost_lease_with_attempts_left_is_retried_after_its_delay() {
     );
 }
 
-/// An invalid delay is refused by name, and costs neither the lease nor an attempt.
+/// An invalid retry delay is rejected with the field's name, and costs neither the lease nor an attempt.
 #[tokio::test(start_paused = true)]
 async fn a_workers_own_delay_is_taken_or_refused_never_ignored() {
     let nodes = Nodes::two(206).await;
@@ -354,7 +355,7 @@ async fn a_workers_own_delay_is_taken_or_refused_never_ignored() {
         (&json!("leased"), &json!(1))
     );
     let mut lease = lease;
-    // A worker's delay is cut to max_backoff; null and nothing are the policy's.
+    // A worker's delay is capped at `max_backoff`. If it is null or omitted, the retry policy decides.
     for (given, delay) in [
         (json!(0), 0),
         (Value::Null, 14_000),
@@ -384,7 +385,7 @@ async fn a_workers_own_delay_is_taken_or_refused_never_ignored() {
     }
 }
 
-/// A worker that stops gives its work back with everything that it held of limits.
+/// A worker that signs off releases its jobs and their concurrency slots.
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_signs_off_frees_work_and_slots_at_once() {
     let nodes = Nodes::two(207).await;
@@ -417,7 +418,7 @@ async fn a_worker_that_signs_off_frees_work_and_slots_at_once() {
     assert_eq!(ids, [&json!("next")]);
 }
 
-/// Taking away work that runs: its worker is told with whatever it says next, and nothing comes back to life.
+/// After an immediate cancellation, the worker's next report learns of it, and no report revives the execution.
 #[tokio::test(start_paused = true)]
 async fn running_work_that_is_cancelled_now_stays_cancelled_whatever_its_worker_says() {
     let nodes = Nodes::two(208).await;
@@ -467,7 +468,7 @@ async fn running_work_that_is_cancelled_now_stays_cancelled_whatever_its_worker_
     nodes.cluster.check();
 }
 
-/// What has succeeded is never taken for abandoned by anything that cleans up later.
+/// No later cleanup treats a successful execution as abandoned.
 #[tokio::test(start_paused = true)]
 async fn what_succeeded_stays_so_whatever_becomes_of_its_worker() {
     let nodes = Nodes::two(209).await;

@@ -1,4 +1,5 @@
-//! Limits, rates, fairness and priority as callers and workers see them, with faults that others had.
+//! Tests concurrency limits, rate limits, fairness and priority through the API. Includes bugs reported in other
+//! schedulers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ async fn nodes(seed: u64) -> Arc<Nodes> {
     Arc::new(Nodes::two(seed).await)
 }
 
-/// Submits so many, each made by `item`, to queue `q` of a tenant.
+/// Submits `count` executions, built by `item`, to queue `q` for a tenant.
 async fn submit(nodes: &Nodes, tenant: &str, count: usize, item: impl Fn(usize) -> Value) {
     let all: Vec<usize> = (0..count).collect();
     for chunk in all.chunks(1_000) {
@@ -38,7 +39,7 @@ async fn ids_in(nodes: &Nodes, state: &str) -> Vec<Value> {
     page["items"].as_array().unwrap().clone()
 }
 
-/// What waits for a slot has not failed: no attempt, no backoff.
+/// Waiting for a concurrency slot is not a failure: it uses no attempt and causes no backoff.
 #[tokio::test(start_paused = true)]
 async fn work_that_a_key_holds_back_neither_fails_nor_backs_off() {
     let nodes = nodes(100).await;
@@ -78,7 +79,7 @@ async fn a_slot_that_is_freed_is_taken_at_once() {
     )
     .await;
     let crew = Crew::start(&nodes, 20, Habits::taking(|_| 20));
-    // 1,000 of 20 ms by tens take two seconds; each end costs an entry of up to 3 ms besides.
+    // 1,000 jobs of 20 ms, ten at a time, take two seconds. Each completion adds a log write of up to 3 ms.
     let done = crew.until_done(1_000, 4_000).await;
     assert_eq!(crew.most_at_once(), 10);
     for pair in done.windows(2) {
@@ -87,7 +88,7 @@ async fn a_slot_that_is_freed_is_taken_at_once() {
     nodes.cluster.check();
 }
 
-/// A slot lasts as long as its lease, however long that is renewed; it has no time-out of its own.
+/// A concurrency slot has no timeout of its own. It lasts as long as the lease is renewed.
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_held_for_as_long_as_the_work_renews_its_lease() {
     let nodes = nodes(102).await;
@@ -121,7 +122,7 @@ async fn a_slot_is_held_for_as_long_as_the_work_renews_its_lease() {
     nodes.cluster.check();
 }
 
-/// What comes after an outage must not overrun what the work calls.
+/// The backlog after an outage must not overload the services that the jobs call.
 #[tokio::test(start_paused = true)]
 async fn a_backlog_is_worked_off_within_the_queues_limit_and_a_new_limit_holds_soon() {
     let nodes = nodes(103).await;
@@ -145,7 +146,7 @@ async fn a_backlog_is_worked_off_within_the_queues_limit_and_a_new_limit_holds_s
     nodes.cluster.check();
 }
 
-/// A chain of work, each piece submitted by the one before: no poll interval adds up.
+/// Each job is submitted when the previous one ends, so any polling delay would add up.
 #[tokio::test(start_paused = true)]
 async fn an_idle_worker_gets_each_piece_at_once_and_asks_seldom_while_idle() {
     let nodes = nodes(104).await;
@@ -166,7 +167,7 @@ async fn an_idle_worker_gets_each_piece_at_once_and_asks_seldom_while_idle() {
     assert!(took <= 20 * 50, "{took} ms");
 }
 
-/// A busy worker is not handed work that it cannot begin, whatever it asks for.
+/// A worker never gets more jobs than it has free slots, however many it asks for.
 #[tokio::test(start_paused = true)]
 async fn a_worker_gets_no_more_than_its_free_slots() {
     let nodes = nodes(105).await;
@@ -178,7 +179,7 @@ async fn a_worker_gets_no_more_than_its_free_slots() {
     assert_eq!(again["leases"], json!([]));
     let crew = Crew::start(&nodes, 2, Habits::taking(|_| 100));
     crew.until_done(46, 4_000).await;
-    // What it has not begun it gives back, and no attempt is spent.
+    // Releasing an unstarted job uses no attempt.
     let unstarted = reference(&first["leases"][3]);
     nodes
         .say("busy", "release", std::slice::from_ref(&unstarted))
@@ -216,7 +217,7 @@ async fn slow_work_of_one_tenant_does_not_delay_quick_work_of_another() {
     }
 }
 
-/// A flood of one tenant is not drained before another gets its turn.
+/// A small tenant does not have to wait until another tenant's large backlog is done.
 #[tokio::test(start_paused = true)]
 async fn a_flood_does_not_starve_a_small_tenant() {
     let nodes = nodes(108).await;
@@ -247,7 +248,7 @@ async fn a_flood_does_not_starve_a_small_tenant() {
     );
 }
 
-/// Ids of the next seven executions granted; `fresh`: only those never granted before.
+/// Claims up to seven executions and returns their ids. If `fresh` is set, returns only first attempts.
 async fn claimed(nodes: &Nodes, fresh: bool) -> Vec<String> {
     let mut leases = nodes.claim(0, "w", 7, 0).await;
     assert!(!leases.is_empty(), "there is no more work");
@@ -256,7 +257,8 @@ async fn claimed(nodes: &Nodes, fresh: bool) -> Vec<String> {
     leases.iter().map(id).collect()
 }
 
-/// Priority, then due time, then creation; what becomes due later enters at its place.
+/// Jobs are ordered by priority, then due time, then creation. Jobs that become due later are sorted in by the same
+/// rule.
 #[tokio::test(start_paused = true)]
 async fn work_is_granted_in_the_order_of_priority_due_time_and_creation() {
     let nodes = nodes(109).await;
@@ -266,7 +268,7 @@ async fn work_is_granted_in_the_order_of_priority_due_time_and_creation() {
     let mut expected = Vec::new();
     let mut items = Vec::new();
     for n in 0..1_000 {
-        // Ten values of lateness, so that many are equal; one in ten is due in half a minute.
+        // Use only ten different delays, so that many due times are equal. One job in ten is due in half a minute.
         let late = dice(10) * 1_000;
         let is_later = dice(10) == 0;
         let due = match is_later {
@@ -294,7 +296,7 @@ async fn work_is_granted_in_the_order_of_priority_due_time_and_creation() {
     );
     let first = got.len();
     nodes.cluster.pass(41_000).await;
-    // The leases ran out meanwhile and back off: only what was never granted counts.
+    // The earlier leases have expired and will be retried, so compare only first attempts.
     let mut rest: Vec<_> = due.split_off(first);
     rest.extend(expected.iter().filter(|e| e.0));
     rest.sort_unstable_by_key(|e| (e.1, e.2, &e.3));
@@ -305,7 +307,7 @@ async fn work_is_granted_in_the_order_of_priority_due_time_and_creation() {
     assert_eq!(got, rest.iter().map(|e| e.3.clone()).collect::<Vec<_>>());
 }
 
-/// A cap on waiting work counts all of it, whatever its keys, and refuses only what is new.
+/// `max_pending` counts the waiting jobs of all concurrency keys, and rejects only new submissions.
 #[tokio::test(start_paused = true)]
 async fn a_cap_counts_every_key_and_never_refuses_a_retry() {
     let nodes = nodes(110).await;
@@ -337,7 +339,7 @@ async fn a_cap_counts_every_key_and_never_refuses_a_retry() {
     let statuses: Vec<_> = statuses.map(|i| i["result"]["status"].clone()).collect();
     assert_eq!(statuses.iter().filter(|s| **s == 201).count(), 20);
     assert_eq!(statuses.iter().filter(|s| **s == 429).count(), 5);
-    // The one that is still held fails: it comes back although the queue is full.
+    // The job that is still leased fails, and is retried although the queue is full.
     nodes.say("w", "fail", &items[..1]).await;
     let stats = nodes.good("GET /v1/queues/q/stats", &Value::Null).await;
     let backlog = ["ready", "parked"].map(|k| stats["backlog"][k].as_u64().unwrap());
@@ -359,7 +361,7 @@ async fn a_cap_counts_every_key_and_never_refuses_a_retry() {
     nodes.cluster.check();
 }
 
-/// A rate holds back; it is no failure, and a change of leader loses nothing of what waits.
+/// A rate limit delays jobs without failing them, and a leader change loses no waiting job.
 #[tokio::test(start_paused = true)]
 async fn a_rate_spaces_work_out_without_attempts_or_losses() {
     for (count, per_second, elect) in [(60, 2, false), (300, 10, true)] {

@@ -1,4 +1,4 @@
-//! A dry run is the same write on a copy: its answer is that of the write, as far as it can be known.
+//! Tests that a dry run returns the same response as the real write, except for values that cannot be known in advance.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use punctual_base::time::Clock;
 
 const RATE: &str = r#"{"rate":{"count":5,"per":"1s"}}"#;
 
-/// Every write but those of [`UNCOMPARED`], in an order in which each finds what it needs.
+/// Every write except those in [`UNCOMPARED`], ordered so that each one's prerequisites exist.
 const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
@@ -91,7 +91,7 @@ const EVERY: &[(&str, &str, &str)] = &[
         "/v1/tenants/acme/schedules/s:resume",
         r#"{"catch_up":"latest"}"#,
     ),
-    // A new one twice, one that exists, one that is wrong.
+    // The batch has a repeated new schedule, an existing schedule, and an invalid one.
     (
         "POST",
         "/v1/tenants/acme/schedules:batch",
@@ -110,7 +110,7 @@ const EVERY: &[(&str, &str, &str)] = &[
         "/v1/tenants/acme/executions",
         r#"{"kind":"a","queue":"new","concurrency_key":"k"}"#,
     ),
-    // The second takes the first for an answer, which a dry run has just made.
+    // The second item returns the execution that the first item created, even in a dry run.
     (
         "POST",
         "/v1/tenants/acme/executions:batch",
@@ -148,7 +148,7 @@ const EVERY: &[(&str, &str, &str)] = &[
         "/v1/tenants/acme/schedules/b",
         r#"{"rule":{"cron":"0 * * * *"},"overlap":{"policy":"skip"}}"#,
     ),
-    // It does not end by itself: nobody runs the first of its executions.
+    // This backfill keeps running for the next requests, because no worker runs its first execution.
     (
         "POST",
         "/v1/tenants/acme/schedules/b:backfill",
@@ -202,8 +202,8 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("POST", "/v1/cluster:resume", ""),
 ];
 
-/// An answer without what a dry run cannot know: minted ids, revisions, places in the log, times, figures, progress; and
-/// without the occurrences and samples that only a dry run shows.
+/// Removes the fields of a response that a dry run cannot know: generated ids, revisions, log indexes, times, metrics
+/// and progress. Also removes the occurrences and samples that only a dry run shows.
 fn comparable(value: &mut Value) {
     let is_minted = |id: &Value| {
         let id = id.as_str().unwrap_or_default();
@@ -229,7 +229,7 @@ fn comparable(value: &mut Value) {
     }
 }
 
-/// A dead letter, and an execution that waits.
+/// Creates a dead letter and a delayed execution.
 async fn submitted(node: &Node) {
     for body in [
         r#"{"execution_id":"dead","kind":"a","retry":{"max_attempts":1}}"#,
@@ -253,14 +253,14 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
     let may_change = |route: &&Route| {
         route.method != "GET"
             && route.right() != Right::Read
-            // These need an identity provider: see `tests/sso`.
+            // These routes need an identity provider: see `tests/sso`.
             && !route.pattern.starts_with("/v1/sso")
             && route.id != "testPolicy"
-            // It waits for a delivery: see `channels`.
+            // This route waits for a delivery: see `channels`.
             && route.id != "testChannel"
-            // It needs a worker: see `groups::permissions`.
+            // This route needs a worker: see `job_groups::permissions`.
             && route.id != "retireHost"
-            // These need a provider: see `providers`.
+            // These routes need a provider: see `providers`.
 && !["reportStep", "reportScan", "requestScan", "steerResource", "acceptDrift"].contains(&route.id)
             && !route.pattern.ends_with(":preview")
     };
@@ -351,7 +351,8 @@ async fn a_dry_pause_is_refused_where_the_pause_would_be() {
     }
 }
 
-/// Calls of workers, of tokens and of the nodes themselves: id, body, and words of the answer. `LEASE` stands for a live one.
+/// The worker, token and cluster endpoints: route id, body, and text expected in the response. `LEASE` is a placeholder
+/// for an active lease.
 const UNCOMPARED: &[(&str, &str, &str)] = &[
     (
         "claim",

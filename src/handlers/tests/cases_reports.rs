@@ -1,14 +1,15 @@
-//! What users of other schedulers reported about rules and their runs, as steps: `tests/fixtures/reports.jsonl`.
+//! Runs the scenarios in `tests/fixtures/reports.jsonl`, which reproduce bug reports about other schedulers.
 //!
-//! A step is a `call`, time that passes with a leader (`pass`) or without (`outage`), or something that a `worker` does. Its
-//! answer `has` values at JSON pointers, `says` a text, or is `refused` with one.
+//! A step is a request (`call`), a `worker` action, or time passing with a leader (`pass`) or without one (`outage`). A
+//! step can expect values at JSON pointers (`has`), a text in the response (`says`), or an error with a text
+//! (`refused`).
 
 use serde_json::{Value, json};
 
 use super::whole::{Nodes, reference};
 use punctual_base::time::{Clock, Timestamp, duration};
 
-/// When the first step of every case is taken.
+/// The start time of every scenario.
 const BEGINNING: &str = "2027-01-15T08:00:10.500Z";
 
 async fn call(nodes: &Nodes, call: &str, step: &Value) -> Result<Value, String> {
@@ -87,7 +88,7 @@ async fn play(steps: &[Value]) -> Result<(), String> {
 fn what_others_reported_does_not_happen_here() {
     let failed = |line| {
         let case: Value = serde_json::from_str(line).unwrap();
-        // One each, so that the nodes of a case end with it.
+        // Use one runtime per scenario, so that its nodes stop when it ends.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .start_paused(true)

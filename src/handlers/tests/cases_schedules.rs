@@ -1,4 +1,5 @@
-//! What becomes of nominal times: clocks, outages, overlap, pauses and edits, with faults that others had.
+//! Tests how schedules fire across clock changes, outages, overlaps, pauses and edits. Includes bugs reported in other
+//! schedulers.
 
 use serde_json::{Value, json};
 
@@ -19,14 +20,14 @@ async fn status(nodes: &Nodes, id: &str) -> Value {
     shown["status"].clone()
 }
 
-/// The ledger, newest first.
+/// A schedule's occurrence history, newest first.
 async fn ledger(nodes: &Nodes, id: &str) -> Vec<Value> {
     let target = format!("GET {SCHEDULES}/{id}/occurrences?page_size=1000");
     let page = nodes.good(&target, &Value::Null).await;
     page["items"].as_array().unwrap().clone()
 }
 
-/// Nominal times that became executions, oldest first.
+/// The scheduled times that became executions, oldest first.
 async fn ran(nodes: &Nodes, id: &str) -> Vec<String> {
     let executions = ledger(nodes, id)
         .await
@@ -43,7 +44,7 @@ fn skipped(status: &Value, reason: &str) -> u64 {
     status["totals"]["skipped"][reason].as_u64().unwrap_or(0)
 }
 
-/// The wall clock's milliseconds of the minute.
+/// Milliseconds since the start of the wall clock's current minute.
 fn of_minute(nodes: &Nodes) -> u64 {
     let wall = punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref());
     u64::try_from(wall.millis().rem_euclid(60_000)).unwrap()
@@ -56,7 +57,7 @@ async fn outage(nodes: &Nodes, ms: u64) {
     nodes.cluster.leader().await;
 }
 
-/// A clock that is set back across a tick runs it once.
+/// If the clock is set back across a scheduled time, that time runs only once.
 #[tokio::test(start_paused = true)]
 async fn a_small_step_back_across_a_tick_runs_it_once_and_the_next_one_in_time() {
     for (step, slices) in [(-2_000, 1), (-5_000, 1), (-2_000, 100)] {
@@ -88,7 +89,7 @@ async fn a_small_step_back_across_a_tick_runs_it_once_and_the_next_one_in_time()
     }
 }
 
-/// A machine that begins with an old clock must not run every missed tick when it is set.
+/// If a machine starts with its clock in the past, correcting the clock must not run every missed occurrence.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_begins_with_an_old_clock_catches_up_at_most_once() {
     let nodes = Nodes::two(301).await;
@@ -112,7 +113,8 @@ async fn a_leader_that_begins_with_an_old_clock_catches_up_at_most_once() {
     assert!(times.windows(2).all(|pair| pair[0] < pair[1]), "{times:?}");
 }
 
-/// More missed ticks than any fixed number: each policy does what it says, counts the rest and goes on on its grid.
+/// After many missed occurrences, each misfire policy runs the right ones, counts the rest as skipped, and returns to
+/// the regular times.
 #[tokio::test(start_paused = true)]
 async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
     for (missed, seed) in [(150_000, 302), (250_000, 303)] {
@@ -129,7 +131,7 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
         outage(&nodes, missed).await;
         nodes.cluster.pass(10_000).await;
         let gap = missed / 1_000;
-        // `skip` still runs the ticks of the last minute: they are within the threshold.
+        // `skip` still runs the occurrences of the last minute, because they are within the misfire threshold.
         for (policy, extra) in [("skip", 60), ("fire_latest", 1), ("fire_all", 100)] {
             let status = status(&nodes, policy).await;
             let dropped = skipped(&status, "misfire");
@@ -138,7 +140,7 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
                 "{policy}: {dropped} of {gap}"
             );
             let times = ran(&nodes, policy).await;
-            // Ten seconds before, ten after, and what was caught up.
+            // Expect the runs of the ten seconds before and after the outage, plus the catch-up runs.
             let count = u64::try_from(times.len()).unwrap();
             assert!(
                 (18 + extra..=21 + extra).contains(&count),
@@ -154,7 +156,7 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
     }
 }
 
-/// A start long ago is no reason to run what nobody asked for then.
+/// A `start_at` in the past does not run the times before the schedule was created.
 #[tokio::test(start_paused = true)]
 async fn nothing_before_its_creation_is_caught_up_and_a_dry_run_says_so() {
     let nodes = Nodes::two(304).await;
@@ -175,7 +177,7 @@ async fn nothing_before_its_creation_is_caught_up_and_a_dry_run_says_so() {
     nodes.cluster.pass(60_000).await;
     let status = status(&nodes, "s").await;
     assert!(status["created_count"].as_u64() <= Some(1), "{status}");
-    // What would bound a catch-up that the policy does not make is refused, not kept and ignored.
+    // Catch-up limits are rejected, not ignored, if the misfire policy does not use them.
     for (field, value) in [("catch_up_max", json!(5)), ("catch_up_rate", json!("1/m"))] {
         let body = json!({"rule": {"every": "1h"}, "misfire": {field: value}});
         let refused = nodes
@@ -189,7 +191,7 @@ async fn nothing_before_its_creation_is_caught_up_and_a_dry_run_says_so() {
     }
 }
 
-/// What fires depends on the schedules alone, not on who works or leads.
+/// Firing does not depend on workers, or on which node is the leader.
 #[tokio::test(start_paused = true)]
 async fn schedules_fire_without_workers_and_over_changes_of_leader() {
     let nodes = Nodes::two(305).await;
@@ -211,7 +213,7 @@ async fn schedules_fire_without_workers_and_over_changes_of_leader() {
     nodes.cluster.check();
 }
 
-/// A run by hand is seen by the ticks after it; when it is cancelled the next one starts.
+/// A manual run counts for the overlap policy. Once it is cancelled, the next occurrence runs.
 #[tokio::test(start_paused = true)]
 async fn a_run_by_hand_blocks_the_next_ticks_until_it_is_cancelled() {
     let nodes = Nodes::two(306).await;
@@ -255,7 +257,7 @@ async fn a_run_by_hand_blocks_the_next_ticks_until_it_is_cancelled() {
     );
 }
 
-/// What waits counts as well as what runs.
+/// The overlap policy counts waiting executions as well as running ones.
 #[tokio::test(start_paused = true)]
 async fn occurrences_that_cannot_start_do_not_pile_up() {
     let nodes = Nodes::two(307).await;
@@ -283,7 +285,7 @@ async fn occurrences_that_cannot_start_do_not_pile_up() {
     );
 }
 
-/// A run whose end is never reported blocks its schedule only until its lease is over, also over a restart.
+/// A run that is never reported blocks its schedule only until its lease expires, even across a restart.
 #[tokio::test(start_paused = true)]
 async fn a_crashed_run_does_not_block_its_schedule_for_ever() {
     let nodes = Nodes::two(308).await;
@@ -292,7 +294,7 @@ async fn a_crashed_run_does_not_block_its_schedule_for_ever() {
     let lease = &nodes.claim(0, "dies", 1, 20_000).await[0];
     nodes.cluster.pass(3_000).await;
     outage(&nodes, 2_000).await;
-    // The lease has one fresh duration of 10 s from the election.
+    // The new leader extends the lease to 10 s after the election.
     nodes.cluster.pass(11_500).await;
     let id = lease["execution_id"].as_str().unwrap();
     let ended = nodes.execution(id).await;
@@ -309,7 +311,8 @@ async fn a_crashed_run_does_not_block_its_schedule_for_ever() {
     );
 }
 
-/// A pause is no outage: its ticks are recorded as a span, and run only when a resume asks for them.
+/// Occurrences missed in a pause are recorded as one range. Unlike after an outage, they run only if the resume request
+/// asks for them.
 #[tokio::test(start_paused = true)]
 async fn a_pause_releases_nothing_unless_asked_and_shows_as_a_span() {
     let nodes = Nodes::two(309).await;
@@ -380,7 +383,7 @@ async fn a_pause_releases_nothing_unless_asked_and_shows_as_a_span() {
     }
 }
 
-/// Many clients put one name while it fires: one schedule, every change counted, no tick lost or doubled.
+/// Many clients update one schedule while it fires. Every change counts, and no occurrence is lost or duplicated.
 #[tokio::test(start_paused = true)]
 async fn puts_of_many_clients_while_it_fires_lose_and_double_nothing() {
     let nodes = Nodes::two(310).await;
@@ -412,7 +415,7 @@ async fn puts_of_many_clients_while_it_fires_lose_and_double_nothing() {
     nodes.cluster.check();
 }
 
-/// Clients in a crash loop register the same schedule again and again; it keeps its phase and fires as if alone.
+/// Clients in a crash loop register the same schedule again and again. This does not change when it fires.
 #[tokio::test(start_paused = true)]
 async fn the_same_definition_put_all_the_time_neither_delays_nor_doubles_a_tick() {
     let nodes = Nodes::two(311).await;
@@ -438,8 +441,8 @@ async fn the_same_definition_put_all_the_time_neither_delays_nor_doubles_a_tick(
     }
 }
 
-/// One-time work whose time is past runs once, with its own nominal time, or is refused as asked; a repeat of the call
-/// changes nothing.
+/// A one-time schedule in the past either runs once with its original scheduled time, or is rejected, as `past` says.
+/// Repeating the request changes nothing.
 #[tokio::test(start_paused = true)]
 async fn a_past_instant_runs_once_or_is_refused_as_asked() {
     let nodes = Nodes::two(312).await;

@@ -1,4 +1,5 @@
-//! Nominal times, delays and retention: what a caller is told before anything runs, with faults that others had.
+//! Tests previews of scheduled times and retry delays, and the parsing of timestamps. Includes bugs reported in other
+//! schedulers.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use crate::testing::{Answered, Node};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/x";
 
-/// Nominal times of a previewed rule.
+/// The scheduled times in a rule's preview.
 async fn preview(node: &Node, rule: Value, after: &str, count: usize) -> Vec<String> {
     let body = json!({"rule": rule, "after": after, "count": count}).to_string();
     let answer = node
@@ -27,7 +28,7 @@ fn cron(text: &str, zone: &str) -> Value {
     json!({"cron": text, "time_zone": zone})
 }
 
-/// On the day of a clock change, hours that it does not touch are where they always are.
+/// A daylight saving change does not move the day's other hours.
 #[tokio::test]
 async fn a_clock_change_leaves_other_hours_of_its_day_alone() {
     let node = Node::leading();
@@ -70,7 +71,8 @@ async fn a_clock_change_leaves_other_hours_of_its_day_alone() {
     assert_eq!(evening, ["2026-11-01T22:00"]);
 }
 
-/// Where the clock jumps at midnight the day is not lost: every even hour that exists, and the fixed midnight at the jump.
+/// If daylight saving skips midnight, the day is not lost: every even hour that exists fires, and a midnight rule fires
+/// at the jump.
 #[tokio::test]
 async fn a_gap_at_midnight_keeps_the_day() {
     let node = Node::leading();
@@ -96,7 +98,7 @@ async fn a_gap_at_midnight_keeps_the_day() {
     );
 }
 
-/// The times of a rule never stand still or go back, and are the same one by one as all at once.
+/// A rule's times strictly increase, and are the same whether they are requested one by one or together.
 #[tokio::test]
 async fn times_only_go_forward_and_do_not_depend_on_how_they_are_asked_for() {
     let node = Node::leading();
@@ -147,7 +149,7 @@ async fn times_only_go_forward_and_do_not_depend_on_how_they_are_asked_for() {
     }
 }
 
-/// A rule that can never fire is refused at creation and at every kind of change, and what there was stays.
+/// A rule that can never fire is rejected on creation and in every kind of update, and the old rule stays.
 #[tokio::test]
 async fn a_rule_that_never_fires_is_refused_and_leaves_the_old_one() {
     let node = Node::leading();
@@ -198,7 +200,7 @@ async fn a_rule_that_never_fires_is_refused_and_leaves_the_old_one() {
     );
 }
 
-/// A preview for a schedule of another tenant spreads as that tenant's schedule will.
+/// A preview resolves the cron field `H` to the same times as the real schedule of that tenant.
 #[tokio::test]
 async fn a_preview_resolves_spread_times_as_the_schedule_of_its_tenant_does() {
     let node = Node::leading();
@@ -223,13 +225,13 @@ async fn a_preview_resolves_spread_times_as_the_schedule_of_its_tenant_does() {
     assert!(minutes.len() > 1, "{minutes:?}");
 }
 
-/// The answer of the preview of a retry policy.
+/// Requests the preview of a retry policy.
 async fn delays(node: &Node, retry: Value, count: u32) -> Answered {
     let body = json!({"retry": retry, "count": count}).to_string();
     node.ask("POST", "/v1/retries:preview", &body).await
 }
 
-/// Delays grow to their bound and stay there, whatever the number of the attempt.
+/// Retry delays grow to `max_backoff` and stay there, however high the attempt number is.
 #[tokio::test]
 async fn delays_grow_to_their_bound_and_never_wrap() {
     let node = Node::leading();
@@ -250,7 +252,7 @@ async fn delays_grow_to_their_bound_and_never_wrap() {
             "{delay}"
         );
     }
-    // No bound asked for: the documented one is shown, and holds.
+    // Without `max_backoff`, the documented default is shown and applied.
     let steep = json!({"max_attempts": 50, "initial_backoff": "1h", "multiplier": 10});
     let answer = delays(&node, steep, 40).await.must(200);
     assert_eq!(answer.body["retry"]["max_backoff"], "1h");
@@ -279,7 +281,7 @@ async fn delays_grow_to_their_bound_and_never_wrap() {
     }
 }
 
-/// One grammar for every instant. Only `iso8601`, which is stored as text, is limited to RFC 3339.
+/// All timestamp fields accept the same formats. Only `iso8601`, which is stored as text, is limited to RFC 3339.
 #[tokio::test]
 async fn an_instant_is_read_the_same_wherever_it_stands() {
     let node = Node::leading();
@@ -326,7 +328,8 @@ async fn an_instant_is_read_the_same_wherever_it_stands() {
     }
 }
 
-/// An instant that is one, but too far away, is told the range wherever it stands, and not that it is written wrongly.
+/// In every field, a well-formed timestamp that is out of range gets an error that states the range, not a syntax
+/// error.
 #[tokio::test]
 async fn an_instant_out_of_range_is_told_the_range() {
     let node = Node::leading();

@@ -1,4 +1,4 @@
-//! Who waits is served as soon as what held the work back is gone; who comes twice gets one thing.
+//! Tests that a long poll gets a job as soon as it is unblocked, and that duplicate requests take effect once.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use super::whole::{CLAIM, EXECUTIONS, Nodes, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-/// What holds work of queue `q` back, and what lets it go (call and body each), and the name of that gate.
+/// Ways to block queue `q`: the blocking request and its body, the unblocking request and its body, and the name of the
+/// grant condition.
 pub(super) const GATES: &[(&str, &str, &str, &str, &str)] = &[
     (
         "POST /v1/queues/q:pause",
@@ -80,7 +81,7 @@ pub(super) const GATES: &[(&str, &str, &str, &str, &str)] = &[
     ),
 ];
 
-/// A poll that waits gets nothing through a closed gate, and the work at once when it opens.
+/// A long poll gets nothing while a job is blocked, and gets the job as soon as it is unblocked.
 #[tokio::test(start_paused = true)]
 async fn a_poll_gets_nothing_through_a_closed_gate_and_the_work_when_it_opens() {
     for (n, (shut, shut_body, open, open_body, gate)) in GATES.iter().enumerate() {
@@ -111,7 +112,7 @@ async fn a_poll_gets_nothing_through_a_closed_gate_and_the_work_when_it_opens() 
     }
 }
 
-/// A pause with an end ends by itself, for who waits too.
+/// A pause with `until` ends automatically, and wakes waiting claims.
 #[tokio::test(start_paused = true)]
 async fn a_timed_pause_ends_in_time_for_who_waits() {
     for scope in ["queues/q", "tenants/default", "kinds/a", "cluster"] {
@@ -128,7 +129,8 @@ async fn a_timed_pause_ends_in_time_for_who_waits() {
     }
 }
 
-/// One key, many requests at once through both nodes: one execution; who comes too early is told to come back.
+/// Concurrent requests with one idempotency key, through both nodes, create one execution. Those that overlap the first
+/// are told to retry.
 #[tokio::test(start_paused = true)]
 async fn many_requests_with_one_key_make_one_thing() {
     let nodes = Nodes::two(521).await;
@@ -152,7 +154,7 @@ async fn many_requests_with_one_key_make_one_thing() {
         .must(201);
     assert!(ids.contains(&again.body["execution_id"].to_string()));
     assert_eq!(nodes.claim(0, "w", 50, 500).await.len(), 1);
-    // The same for an act: a trigger under one key runs once.
+    // Likewise, triggers with the same key create one run.
     nodes
         .good(
             &format!("PUT {SCHEDULES}/s"),
@@ -166,7 +168,8 @@ async fn many_requests_with_one_key_make_one_thing() {
     assert_eq!(nodes.claim(0, "w", 50, 500).await.len(), 1);
 }
 
-/// A schedule that is deleted and made anew is another one: what ran under the old one neither blocks nor counts.
+/// A deleted and recreated schedule is a new schedule. The old one's executions neither block it nor count in its
+/// totals.
 #[tokio::test(start_paused = true)]
 async fn a_schedule_made_anew_owes_nothing_to_the_one_before() {
     let nodes = Nodes::two(522).await;
@@ -215,7 +218,7 @@ async fn a_schedule_made_anew_owes_nothing_to_the_one_before() {
     nodes.cluster.check();
 }
 
-/// A claim whose lease is as long as its wait is still served with a whole lease.
+/// A claim gets a lease of the full duration, even if it waited for longer than that.
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_whole_however_long_its_claim_has_waited() {
     let nodes = Nodes::two(523).await;
@@ -232,7 +235,8 @@ async fn a_lease_is_whole_however_long_its_claim_has_waited() {
     assert_eq!(renewed[0]["status"], "ok");
 }
 
-/// A kind is paused in every queue, others go on; the pause is shown, survives a change of leader, and is no skip.
+/// Pausing a kind blocks it in every queue, while other kinds run. The pause is listed, survives a leader change, and
+/// skips nothing.
 #[tokio::test(start_paused = true)]
 async fn a_paused_kind_waits_in_every_queue_and_others_go_on() {
     let nodes = Nodes::two(524).await;

@@ -1,4 +1,4 @@
-//! Channels, and the settings that name them.
+//! Tests notification channels, and the settings that refer to them.
 
 use serde_json::{Value, json};
 

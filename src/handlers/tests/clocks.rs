@@ -1,4 +1,4 @@
-//! A wall clock that is set, either way.
+//! Tests setting the wall clock forward and back.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use punctual_base::time::Millis;
 const HOUR: i64 = 3_600_000;
 const TENANT: &str = "/v1/tenants/default";
 
-/// Sets the clock, vouches for it, and waits until everything goes by it.
+/// Shifts the wall clock by `by` milliseconds, accepts it, and waits until the cluster has adopted it.
 pub(super) async fn set_clock(node: &Node, by: i64) {
     node.settled().await;
     let cluster = || node.api.replica.resident().cluster.clone();
@@ -59,7 +59,7 @@ fn time(instant: &Value) -> &str {
     &instant.as_str().expect("an instant")[11..16]
 }
 
-/// Nominal times of what a schedule has created, ascending.
+/// The scheduled times of a schedule's executions, in ascending order.
 async fn ran(node: &Node, name: &str) -> String {
     let all = node
         .pages(&format!("{TENANT}/executions?schedule={name}"), 100)

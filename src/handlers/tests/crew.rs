@@ -1,4 +1,4 @@
-//! Workers that live in the virtual time of a test: they claim, take their time, and report.
+//! Simulates workers in a test's virtual time. They claim jobs, sleep for each job's duration, and report success.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::whole::{CLAIM, Nodes, reference};
 
-/// One piece of work as its worker saw it; times in milliseconds since the crew was made.
+/// A job that a simulated worker completed. Times are milliseconds since the pool started.
 #[derive(Clone, Debug)]
 pub(super) struct Piece {
     pub(super) id: String,
@@ -21,23 +21,22 @@ pub(super) struct Piece {
     pub(super) began: u64,
 }
 
-/// How a crew works.
+/// The behaviour of the simulated workers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Habits {
-    /// Most leases of one worker.
+    /// Maximum number of leases that one worker holds.
     pub(super) slots: u32,
-    /// Most leases asked for at once.
+    /// Maximum number of leases per claim.
     pub(super) max: u32,
-    /// Length of a lease.
     pub(super) lease_ms: u64,
-    /// Renewals are this far apart; zero: none.
+    /// The interval between lease renewals. Zero disables them.
     pub(super) renew_ms: u64,
-    /// How long a piece of this kind takes.
+    /// Returns the duration of a job of the given kind, in milliseconds.
     pub(super) takes: fn(&str) -> u64,
 }
 
 impl Habits {
-    /// One slot, leases of 10 s that are not renewed.
+    /// Settings for workers with one slot and 10 s leases that they do not renew.
     pub(super) fn taking(takes: fn(&str) -> u64) -> Self {
         Self {
             slots: 1,
@@ -54,7 +53,7 @@ pub(super) struct Crew {
     habits: Habits,
     begin: Instant,
     done: Mutex<Vec<Piece>>,
-    /// Claims sent.
+    /// The number of claims sent.
     pub(super) claims: AtomicUsize,
     running: AtomicU32,
     most: AtomicU32,
@@ -96,7 +95,7 @@ impl Crew {
             self.claims.fetch_add(1, Ordering::SeqCst);
             let answer = self.nodes.ask(0, "POST", CLAIM, &body).await;
             if answer.status != 200 {
-                // A change of leader: ask again.
+                // The leader is changing, so retry.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -126,7 +125,7 @@ impl Crew {
             self.report("renew", &item).await;
         }
         tokio::time::sleep(Duration::from_millis(left)).await;
-        // What the worker does ends before it says so.
+        // The job stops counting as running before its report frees the slot.
         self.running.fetch_sub(1, Ordering::SeqCst);
         self.report("complete", &item).await;
         self.done.lock().push(Piece {
@@ -152,12 +151,12 @@ impl Crew {
         }
     }
 
-    /// Milliseconds since the crew was made.
+    /// Milliseconds since the pool started.
     pub(super) fn now(&self) -> u64 {
         u64::try_from(self.begin.elapsed().as_millis()).expect("a short run")
     }
 
-    /// Waits until so many pieces are done, and answers them in the order in which they began.
+    /// Waits until `count` jobs are done, and returns them in the order in which they started.
     pub(super) async fn until_done(&self, count: usize, within_ms: u64) -> Vec<Piece> {
         let end = self.now() + within_ms;
         while self.done.lock().len() < count && self.now() < end {
@@ -170,14 +169,14 @@ impl Crew {
         done
     }
 
-    /// What is done of a tenant's.
+    /// The completed jobs of a tenant.
     pub(super) fn pieces_of(&self, tenant: &str) -> impl Iterator<Item = Piece> + use<> {
         let mut done = self.done.lock().clone();
         done.retain(|p| p.tenant == tenant);
         done.into_iter()
     }
 
-    /// Most pieces that ran at one moment since the last time this was asked.
+    /// The peak number of concurrent jobs since the previous call.
     pub(super) fn most_at_once(&self) -> u32 {
         let now = self.running.load(Ordering::SeqCst);
         self.most.swap(now, Ordering::SeqCst)

@@ -1,4 +1,4 @@
-//! Dead letters by what went wrong.
+//! Tests grouping dead letters by their error.
 
 use punctual_base::feature;
 use serde_json::{Value, json};

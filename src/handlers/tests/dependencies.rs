@@ -1,4 +1,4 @@
-//! Executions that run after others, over the real leader.
+//! Tests executions that depend on other executions, with the real leader.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ async fn as_the_page_shows() -> Nodes {
     nodes
 }
 
-/// All that can be claimed is of `kind`; the worker says `what` of it.
+/// Asserts that exactly one job, of `kind`, can be claimed. Then reports it with the action `what`.
 async fn only(nodes: &Nodes, kind: &str, what: &str) {
     let claim = json!({"worker_id": "w", "queues": ["default"], "max": 9, "wait_ms": 1_000});
     let claimed = nodes.good("POST /v1/leases:claim", &claim).await;

@@ -1,4 +1,4 @@
-//! The OpenAPI document describes exactly what the router knows.
+//! Tests that the OpenAPI document matches the route table, and that client generators can read it.
 
 #[path = "../../../jepsen/src/skip.rs"]
 mod skip;
@@ -82,7 +82,7 @@ async fn every_field_of_every_type_says_what_it_means() {
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let properties = schema["properties"].as_object();
         for (field, property) in properties.into_iter().flatten() {
-            // An optional reference carries it beside the reference.
+            // An optional reference has its description inside the `oneOf` or `anyOf`.
             let inside = ["oneOf", "anyOf"].map(|key| property[key].as_array());
             let mut said = inside
                 .into_iter()
@@ -95,7 +95,7 @@ async fn every_field_of_every_type_says_what_it_means() {
     }
 }
 
-/// What generators of clients refuse, or drop with all that refers to it. `at` is a JSON pointer into the document.
+/// Collects the constructs that client generators reject or silently drop. `at` is a JSON pointer into the document.
 fn refused_by_generators(document: &Value, at: &str, found: &mut Vec<String>) {
     let value = document.pointer(at).unwrap();
     if let Some(list) = value.as_array() {
@@ -139,7 +139,8 @@ async fn generators_of_clients_can_read_every_schema() {
     let mut found = Vec::new();
     refused_by_generators(&document, "", &mut found);
     assert!(found.is_empty(), "{found:#?}");
-    // One `/`: relative to where the document came from. A token, or an empty requirement: some nodes ask nobody.
+    // The only server URL is relative to the document. The empty security requirement is for nodes without
+    // authentication.
     let servers = document["servers"].as_array().unwrap();
     assert_eq!((servers.len(), &servers[0]["url"]), (1, &json!("/")));
     assert_eq!(document["security"], json!([{"bearer": []}, {}]));
@@ -156,7 +157,7 @@ async fn generators_of_clients_can_read_every_schema() {
     }
 }
 
-/// The same type may be lenient for requests and exact in answers; the document says which holds.
+/// Request schemas forbid unknown fields, and response schemas mark their fields as required.
 #[tokio::test]
 async fn requests_are_closed_and_answers_are_whole() {
     let document = document().await;
@@ -180,7 +181,7 @@ async fn requests_are_closed_and_answers_are_whole() {
     for name in ["SubmitExecution", "Claim", "SchedulePatch", "AddMember"] {
         assert_eq!(schema(name)["additionalProperties"], false, "{name}");
     }
-    // What answers carry may grow.
+    // Types used in responses must allow new fields.
     for name in ["Schedule", "Rule", "Execution", "ScheduleStatus"] {
         assert!(schema(name)["additionalProperties"].is_null(), "{name}");
     }
@@ -237,7 +238,7 @@ async fn the_docs_page_loads_nothing_from_elsewhere() {
     assert_eq!(node.ask("GET", "/", "").await.header("location"), "/docs");
 }
 
-/// `clients/generate` writes them, which python3 runs: without it nothing is compared.
+/// Checks the methods that `clients/generate` writes. The check is skipped if python3 is not installed.
 #[tokio::test]
 async fn the_calls_of_the_clients_are_those_of_the_document() {
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,4 +1,4 @@
-//! Edits, pauses and repeats of a schedule while it fires, through the real leader in virtual time.
+//! Tests editing and pausing a schedule while it fires, and retried writes. Uses the real leader in virtual time.
 
 use punctual_base::time::{Millis, Timestamp};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn instant(value: &Value) -> Timestamp {
     Timestamp::parse_rfc3339(value.as_str().expect("an instant")).expect("RFC 3339")
 }
 
-/// The ledger, oldest first.
+/// The schedule's occurrence history, oldest first.
 async fn ledger(nodes: &Nodes) -> Vec<Value> {
     let target = format!("GET {SCHEDULE}/occurrences?page_size=1000");
     let page = nodes.good(&target, &Value::Null).await;
@@ -36,7 +36,7 @@ fn now(nodes: &Nodes) -> Timestamp {
     punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref())
 }
 
-/// An edit takes effect at the edit, even while a jittered occurrence of the former rule is still to come.
+/// An edit takes effect immediately, even if a jittered occurrence of the old rule is still pending.
 #[tokio::test(start_paused = true)]
 async fn a_pending_jittered_occurrence_runs_and_does_not_hold_up_the_new_rule() {
     let nodes = Nodes::two(411).await;
@@ -63,7 +63,7 @@ async fn a_pending_jittered_occurrence_runs_and_does_not_hold_up_the_new_rule() 
     }
 }
 
-/// A pause ends at `until`, not when that is noticed: what is later is an outage or an ordinary run.
+/// A pause ends at `until`, not when the leader notices it. Later occurrences are ordinary runs or misfires.
 #[tokio::test(start_paused = true)]
 async fn a_pause_covers_the_times_before_its_end_only() {
     for outage in [false, true] {
@@ -100,8 +100,8 @@ async fn a_pause_covers_the_times_before_its_end_only() {
     }
 }
 
-/// A repeat under the same key gets the first answer, with the revision of then: who used the present one with it would
-/// overwrite somebody else's change.
+/// A retry with the same key gets the original response and revision. With the current revision, the client could
+/// overwrite someone else's change.
 #[tokio::test(start_paused = true)]
 async fn a_repeated_write_is_answered_as_the_first_time_after_others_changed_it() {
     let nodes = Nodes::two(413).await;

@@ -1,4 +1,4 @@
-//! What every call has in common: parameters, methods, ids, forwarding marks, conditions.
+//! Tests the behaviour that all endpoints share: routing errors, request ids, read consistency and preconditions.
 
 use crate::testing::Node;
 

@@ -1,4 +1,4 @@
-//! Whoever asks why something waits is told by the rules that decide it.
+//! Tests that the `explain` endpoints give the real reasons why jobs wait.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::whole::{CLAIM, EXECUTIONS, Nodes};
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
 async fn why(nodes: &Nodes, id: &str) -> Value {
-    // The node that does not lead asks the one that does.
+    // Send the request to the follower, which forwards it to the leader.
     let target = format!("{EXECUTIONS}/{id}:explain");
     nodes
         .ask(1, "GET", &target, &Value::Null)
@@ -19,7 +19,7 @@ async fn why(nodes: &Nodes, id: &str) -> Value {
         .body
 }
 
-/// The gates in `explained` that something waits at.
+/// The names of the unmet conditions in an explanation.
 fn shut(explained: &Value) -> BTreeSet<String> {
     let gates = explained["gates"].as_array().unwrap().iter();
     let shut = gates.filter(|gate| gate["passed"] == false);
@@ -35,8 +35,8 @@ async fn submit(nodes: &Nodes, id: &str, more: Value) {
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
 }
 
-/// Any set of gates, shut in any order and opened one by one: no claim gets the work while an explanation names a gate, and the
-/// next one gets it when none is named.
+/// Blocks a job in random ways, then unblocks it step by step. A claim must get the job exactly when the explanation
+/// names no blocking condition.
 #[tokio::test(start_paused = true)]
 async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
     let parse = |text: &str| serde_json::from_str(text).unwrap_or(Value::Null);
@@ -45,7 +45,7 @@ async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
         submit(&nodes, "e", json!({"concurrency_key": "k"})).await;
         let mut closed: Vec<_> = Vec::new();
         for gate in GATES {
-            // One call replaces what the other has set: a queue has one definition.
+            // Use each endpoint only once, because a second `PUT` would replace the first one's limit.
             let is_new = closed
                 .iter()
                 .all(|(call, ..): &&(&str, &str, &str, &str, &str)| *call != gate.0);
@@ -87,7 +87,7 @@ async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
     }
 }
 
-/// The causes that all looked alike: `ready`, and nothing more.
+/// Jobs in the state `ready` can wait for many reasons, and each reason has its own message.
 #[tokio::test(start_paused = true)]
 async fn each_cause_has_its_sentence() {
     let nodes = Nodes::two(620).await;
@@ -146,7 +146,7 @@ async fn each_cause_has_its_sentence() {
         (&gate["gate"], gate["until"].is_string()),
         (&json!("due"), true)
     );
-    // A new leader has not seen who asked the one before it.
+    // A new leader does not know which workers polled the previous leader.
     nodes.cluster.elect(1);
     nodes.cluster.leader().await;
     let early = told("typo").await;
@@ -156,7 +156,7 @@ async fn each_cause_has_its_sentence() {
     assert_eq!(told("typo").await, format!("{nobody} in the last minute"));
 }
 
-/// What waits behind others of its schedule has a due time in the past, and says why.
+/// A run that waits for earlier runs of its schedule is overdue, and its explanation names those runs.
 #[tokio::test(start_paused = true)]
 async fn a_buffered_execution_names_what_it_waits_for() {
     let nodes = Nodes::two(621).await;
@@ -261,7 +261,7 @@ async fn a_queue_groups_its_ready_work_by_what_holds_it() {
     assert_eq!(absent.await.must(404).code(), "queue_not_found");
 }
 
-/// A concurrency key holds work of several queues; each queue shows its own.
+/// When one concurrency key blocks jobs of several queues, each queue's explanation shows only its own jobs.
 #[tokio::test(start_paused = true)]
 async fn parked_work_is_shown_by_the_queue_that_it_is_of() {
     let nodes = Nodes::two(624).await;

@@ -1,4 +1,4 @@
-//! The change feed: what it tells, to whom, and from where.
+//! Tests the change feed: its events, permissions and resume positions.
 
 use serde_json::{Value, json};
 
@@ -166,7 +166,7 @@ async fn each_end_is_one_event_with_cause_and_actor() {
     );
 }
 
-/// A cancel by replacement doubles the events of a batch, so that an entry has several rows.
+/// Each replacement adds a cancel event, so the batch's events fill several stored rows for one log entry.
 #[tokio::test(start_paused = true)]
 async fn pages_end_inside_an_entry_and_go_on_over_changes_of_retention() {
     let nodes = fed(3).await;
@@ -281,7 +281,7 @@ async fn who_comes_too_late_is_told_how_to_begin_anew() {
             .unwrap()
             .contains("to start again")
     );
-    // Who had read everything has missed nothing, however long ago.
+    // A client that had read all events has missed none, so its position stays valid however old it is.
     assert_eq!(
         told(&after(made.header("x-log-index")).await.body, &["id"]),
         ["new"]

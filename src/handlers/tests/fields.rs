@@ -1,4 +1,4 @@
-//! Bounds and defaults: what the document and `/v1/limits` say is what the server does.
+//! Tests that the server applies the limits and defaults that the OpenAPI document and `/v1/limits` publish.
 
 mod places;
 
@@ -17,7 +17,7 @@ use punctual_wire::limits::{Bound, FIELDS};
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
-/// Numbers of requests that name something instead of measuring it.
+/// Numeric request fields that are identifiers, and so have no published range.
 const UNBOUNDED: &[(&str, &str)] = &[
     ("AddMember", "node"),
     ("CreateRollback", "version"),
@@ -37,7 +37,7 @@ fn is(field: &Value, kind: &str) -> bool {
     }
 }
 
-/// A value of this size, for a field whose bound ends next to it.
+/// Builds a value of the field's type whose magnitude or length is `size`.
 fn sized(field: &Value, size: u64) -> Value {
     let count = usize::try_from(size).unwrap();
     if field["additionalProperties"].is_object() {
@@ -62,7 +62,7 @@ fn sized(field: &Value, size: u64) -> Value {
     json!(format!("{size}ms"))
 }
 
-/// How a refusal tells the greatest value of `row`.
+/// The maximum of the limit `row`, as an error message shows it.
 fn greatest(field: &Value, row: &Bound) -> String {
     let is_duration = field["additionalProperties"].is_null()
         && !["integer", "number", "array", "string"]
@@ -74,14 +74,14 @@ fn greatest(field: &Value, row: &Bound) -> String {
     if is(field, "number") {
         return row.decimals().1.to_string();
     }
-    // A number of 32 bits has no value beyond its greatest.
+    // A value above `u32::MAX` fails in parsing, so the error names the type.
     match row.max == u64::from(u32::MAX) {
         true => "u32".to_owned(),
         false => row.max.to_string(),
     }
 }
 
-/// Whether an answer refuses `place`, and names `word` there.
+/// Whether a response has an error at the pointer `place`, whose message contains `word` if that is given.
 fn is_refused(answer: &Value, place: &str, word: Option<&str>) -> bool {
     let mut errors = answer["errors"].as_array().into_iter().flatten();
     errors.any(|error| {
@@ -91,7 +91,8 @@ fn is_refused(answer: &Value, place: &str, word: Option<&str>) -> bool {
     })
 }
 
-/// A call that has `value` in a field of the type `name`, and where the field is.
+/// Builds a request that sets a field of the type `name` to `value`. Returns the endpoint, the body and the field's
+/// JSON pointer.
 fn call_with(name: &str, field: &str, value: Value) -> (&'static str, Value, String) {
     let place = PLACES.iter().find(|(of, ..)| *of == name);
     let (_, call, body, at) = place.unwrap_or_else(|| panic!("{name} has no place"));
@@ -169,7 +170,7 @@ async fn every_bound_of_a_parameter_is_the_one_that_the_server_applies() {
     assert_eq!(seen.len(), PARAMS.len(), "{seen:?}");
 }
 
-/// The path of a route, about what is there and what is not.
+/// Fills in a route's path parameters. The tenant and schedule exist; the other objects do not.
 fn target(pattern: &str) -> String {
     let known = pattern
         .replace("{schedule}", "x")
@@ -228,19 +229,19 @@ async fn the_words_of_a_parameter_are_those_that_the_server_takes() {
 async fn names_in_paths_that_do_not_fit_their_pattern_are_refused() {
     let node = Node::leading();
     let mut seen = BTreeSet::new();
-    // What else is wrong with a call may be told first.
+    // Skip routes that require a body, because they may report a body error first.
     let needs_body = |route: &Route| route.body.as_ref().is_some_and(|(_, needs)| *needs);
     for route in node.api.routes().iter().filter(|r| !needs_body(r)) {
         for name in route
             .path_names()
             .filter(|name| PATTERNS.iter().any(|(of, _)| of == name))
         {
-            // No pattern lets a blank pass.
+            // No name pattern allows a space.
             let target = target(&route.pattern.replace(&format!("{{{name}}}"), "a%20b"));
             let body = route.body.as_ref().map_or("", |_| "{}");
             let answer = node.ask(route.method, &target, body).await;
             let place = format!("path:{name}");
-            // A token is looked up as it is named.
+            // Token names are looked up without validation, so they get a 404.
             let is_absent = name == "token" && answer.status == 404;
             assert!(
                 is_absent || is_refused(&answer.body, &place, None),
@@ -253,7 +254,7 @@ async fn names_in_paths_that_do_not_fit_their_pattern_are_refused() {
     assert_eq!(seen.len(), PATTERNS.len() - 3, "{seen:?}");
 }
 
-/// The types that requests reach, read-only fields apart.
+/// The names of the schemas that request bodies use, ignoring read-only fields.
 fn of_requests(document: &Value) -> BTreeSet<String> {
     let mut left = Vec::new();
     for item in document["paths"].as_object().unwrap().values() {
@@ -301,7 +302,7 @@ async fn every_number_of_a_request_has_a_published_range() {
         let fields = document["components"]["schemas"][&name]["properties"].as_object();
         for (field, schema) in fields.unwrap_or(&no_fields) {
             let is_number = is(schema, "integer") || is(schema, "number");
-            // How a worker names its lease.
+            // These fields identify a lease, so they have no range.
             let names_a_lease = matches!(field.as_str(), "attempt" | "fencing_token");
             let place = (name.trim_end_matches("Patch"), field.as_str());
             if !is_number
@@ -321,7 +322,7 @@ async fn every_number_of_a_request_has_a_published_range() {
     assert!(count > 30, "{count}");
 }
 
-/// Every default of `name` in the document, beside what `shown` has there.
+/// Asserts that `shown` has the documented default in every field of the schema `name`, except the fields in `but`.
 fn compare(document: &Value, name: &str, shown: &Value, but: &[&str]) {
     let mut count = 0;
     for (field, schema) in document["components"]["schemas"][name]["properties"]
@@ -352,7 +353,7 @@ async fn what_is_left_out_becomes_the_default_of_the_document() {
         .must(201)
         .body;
     compare(&document, "Schedule", &schedule, &[]);
-    // No zone stays no zone, so that a warning can say so; it is read as UTC.
+    // An omitted time zone means UTC, but stays omitted so that a warning can mention it.
     compare(&document, "Rule", &schedule["rule"], &["time_zone"]);
     let next = &schedule["status"]["next"];
     assert!(
@@ -378,7 +379,7 @@ async fn what_is_left_out_becomes_the_default_of_the_document() {
             .await
             .must(201)
             .body;
-        // It says what happens to a due time in the past, and is not kept.
+        // `past` only affects the submission, and is not stored.
         compare(&document, "SubmitExecution", &execution, &["past"]);
     }
     let preview = node

@@ -1,4 +1,4 @@
-//! The forecast.
+//! Tests the forecast of occurrences per minute.
 
 use serde_json::{Value, json};
 

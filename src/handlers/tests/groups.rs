@@ -1,4 +1,4 @@
-//! Chains, batches and runs on every host, over the real leader.
+//! Tests chains, batches and runs on every host, with the real leader.
 
 mod batches;
 mod chains;

@@ -1,4 +1,4 @@
-//! Values at their bounds, among many of them: what one of them does to an answer that it shares.
+//! Tests how very large or deeply nested values affect responses that contain many items.
 
 use serde_json::{Value, json};
 
@@ -7,12 +7,12 @@ use punctual_wire::limits;
 
 const TENANT: &str = "/v1/tenants/default";
 
-/// A payload just below its bound.
+/// A payload just below the size limit.
 fn heavy() -> Value {
     json!("x".repeat(limits::PAYLOAD_BYTES.longest() - 2))
 }
 
-/// Thirty heavy items are listed in pages that end at a number of bytes, and none is left out.
+/// Checks that thirty large items are listed completely, in pages that respect the byte limit.
 async fn check(node: &Node, list: &str) {
     let sign = if list.contains('?') { '&' } else { '?' };
     let target = format!("{list}{sign}view=full&page_size=1000");
@@ -75,11 +75,11 @@ async fn pages_of_what_is_in_memory_end_at_a_number_of_bytes_too() {
         .must(200);
     assert!(first.reply.body.len() <= limits::PAGE_BYTES.longest() + 1_024);
     assert!(first.body["next_cursor"].is_string());
-    // With the one that is always there.
+    // The count includes the built-in queue `default`.
     assert_eq!(node.pages("/v1/queues", 1_000).await.len(), 41);
 }
 
-/// One reader gets the work of many callers in one answer.
+/// One claim response contains jobs from many clients, so one unparsable payload would break them all.
 #[tokio::test]
 async fn what_common_json_readers_refuse_is_refused_in_every_free_field() {
     let node = Node::leading();

@@ -1,4 +1,4 @@
-//! What has been: earlier definitions, the audit log.
+//! Tests historical data: earlier schedule definitions, the audit log and the occurrence history.
 
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ fn actions(items: &[Value]) -> Vec<String> {
     items.iter().map(action).collect()
 }
 
-/// Two tenants, several kinds of objects, several weeks.
+/// A node with several weeks of audit records, about two tenants and several types of objects.
 async fn busy() -> Node {
     let node = Node::leading();
     node.ask("PUT", "/v1/tenants/other", "{}").await.must(201);
@@ -276,7 +276,7 @@ async fn the_ledger_names_the_wall_times_that_a_clock_change_removed() {
     assert_eq!(lost[0]["local_last"], "2026-03-29T02:30:00");
 }
 
-/// Whoever asks why nothing ran finds the reason at once, and not with the next occurrence.
+/// A skipped time appears in the history as soon as it has passed, not only when the next occurrence fires.
 #[tokio::test]
 async fn a_time_that_nothing_runs_is_in_the_ledger_when_it_has_passed() {
     let node = Node::leading();
@@ -325,7 +325,7 @@ async fn open_executions_of_a_deleted_schedule_are_found_by_its_name() {
             .await
             .must(201);
     }
-    // The first of all that is ready.
+    // Lease the oldest ready execution.
     node.lease(&made[0]).await;
     let leased = made[0].clone();
     node.ask("DELETE", DAILY, "").await.must(204);
@@ -338,7 +338,7 @@ async fn open_executions_of_a_deleted_schedule_are_found_by_its_name() {
     let found = node.pages(&format!("{list}&state=leased"), 10).await;
     assert_eq!(each(&found, "execution_id"), [&leased]);
 
-    // A later schedule of the name does not hide them.
+    // A new schedule with the same name does not hide the deleted schedule's executions.
     node.ask("PUT", DAILY, &schedule).await.must(201);
     for _ in 0..2 {
         let one = node.ask("POST", &trigger, "").await.must(201);

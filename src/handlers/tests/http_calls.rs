@@ -1,4 +1,4 @@
-//! HTTP calls as people write them, and what they are stored as.
+//! Tests how HTTP jobs are validated, stored and shown.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ async fn a_call_is_stored_as_work_that_only_workers_for_calls_get_and_shown_as_i
     assert_eq!(made.body["requires"], json!({"zone": "a"}));
     assert_eq!(made.body.get("payload"), None);
 
-    // What was read is written back, whole or as a patch, and nothing is doubled.
+    // Writing the schedule back, with `PUT` or `PATCH`, changes nothing.
     let read = node.ask("GET", PING, "").await.must(200).body;
     for method in ["PUT", "PATCH"] {
         let again = node.ask(method, PING, &read.to_string()).await.must(200);
@@ -59,7 +59,7 @@ async fn a_call_is_stored_as_work_that_only_workers_for_calls_get_and_shown_as_i
     );
     assert_eq!(execution["payload"]["http"], patched["http"]);
 
-    // It becomes other work only as a whole.
+    // A patch cannot set a payload while the schedule still has `http`.
     let half = r#"{"payload":{"to":"x"}}"#;
     let refused = node.ask("PATCH", PING, half).await.must(422);
     assert_eq!(
@@ -96,7 +96,7 @@ async fn a_submission_may_be_a_call_in_either_form() {
     assert_eq!(seen[0], seen[1]);
 }
 
-/// What is sent beside a good address, and the place that the refusal names.
+/// Invalid HTTP jobs, each with the JSON pointer of the expected error. `URL` is a placeholder for a valid address.
 const WRONG: &[(&str, &str)] = &[
     (r#"{"http":{}}"#, "/http/url"),
     (r#"{"http":{"url":"ftp://a/"}}"#, "/http/url"),
@@ -150,7 +150,7 @@ async fn what_nobody_could_call_is_refused_with_its_place() {
     }
 }
 
-/// Claims as an HTTP worker does, or as one that only knows the kind.
+/// Claims jobs of the HTTP kind, with or without the label that marks an HTTP worker.
 async fn claimed(node: &Node, is_http_worker: bool) -> Vec<Value> {
     let mut claim =
         json!({"worker_id": "w", "queues": ["*"], "kinds": [KIND], "max": 10, "wait_ms": 0});
@@ -224,7 +224,7 @@ async fn retry_after_lengthens_the_backoff_up_to_a_day_and_never_shortens_it() {
     }
 }
 
-/// A worker that has stopped, and could send nothing.
+/// A fake HTTP worker that is not running, and reports every request as undeliverable.
 struct Stopped;
 
 impl HttpWorker for Stopped {

@@ -1,4 +1,4 @@
-//! One tenant's token cannot affect another tenant's workers, tokens, secrets or share of the node.
+//! Tests that one tenant's token cannot affect another tenant's workers, tokens, secrets or share of the node.
 
 mod hidden;
 mod load;

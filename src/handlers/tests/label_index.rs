@@ -1,4 +1,4 @@
-//! Searching by an indexed label.
+//! Tests searching for executions by an indexed label.
 
 use punctual_base::feature;
 use serde_json::{Value, json};

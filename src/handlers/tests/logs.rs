@@ -1,4 +1,4 @@
-//! Logs of jobs through the API: appending, carrying them in reports, reading, limits and permissions.
+//! Tests job logs through the API: appending, sending them with reports, reading, limits and permissions.
 
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ impl Job {
             .body
     }
 
-    /// All pages, with `[n]` for n dropped bytes.
+    /// Reads all pages of the log as text, with `[n]` in place of n dropped bytes.
     async fn read(&self, query: &str) -> String {
         let mut page = self.page(query).await;
         let mut all = shown(&page);
@@ -133,7 +133,7 @@ fn shown(page: &Value) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_cursor_continues_without_a_gap_or_a_repeat_even_inside_a_character() {
     let job = Job::start().await;
-    // "ab" and the first byte of "é".
+    // The data is "ab" and the first byte of "é", in base64.
     assert_eq!(
         job.append(json!({"offset": 0, "data": "YWLD"})).await["results"][0]["next_offset"],
         3

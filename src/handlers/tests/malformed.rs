@@ -1,4 +1,4 @@
-//! Whatever is sent, the answer is a 4xx that names the place; never a 5xx, never a panic.
+//! Tests that malformed requests get a 4xx error that names the invalid field, never a 5xx or a panic.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::testing::Node;
 use punctual_api::routes::Route;
 
-/// A path of the route with names that exist or could.
+/// A route's path, with valid names for its parameters.
 fn path_of(route: &Route) -> String {
     route
         .pattern
@@ -82,7 +82,7 @@ async fn calls_without_a_body_refuse_one() {
     }
 }
 
-/// (call, body, pointer, code)
+/// Invalid requests: endpoint, body, and the expected error's JSON pointer and code.
 const TABLE: &[(&str, &str, &str, &str)] = &[
     (
         "PUT /v1/tenants/default/schedules/x",
@@ -370,7 +370,7 @@ async fn notations_of_other_schedulers_are_refused_by_name() {
         .must(422);
 }
 
-/// JSON that is nearly a request: known names, odd values.
+/// Generates JSON that resembles a request, with real field names and unusual values.
 fn nearly(names: Vec<&'static str>) -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
@@ -414,7 +414,7 @@ fn nearly(names: Vec<&'static str>) -> impl Strategy<Value = Value> {
     })
 }
 
-/// Every member name of every type.
+/// The field names that the request types use.
 fn names() -> Vec<&'static str> {
     NAMES.split_whitespace().collect()
 }

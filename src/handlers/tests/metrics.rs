@@ -1,4 +1,4 @@
-//! The tables of metrics: their rules, the page that is written from them, and what a cluster at work shows.
+//! Tests the naming rules of metrics, the generated metrics reference, and the values that a working cluster reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +112,7 @@ fn names_say_unit_and_kind_and_every_help_is_its_own() {
     }
 }
 
-/// The series of a page: name with labels, and value.
+/// Parses Prometheus text into a map from series name, with labels, to value.
 fn series(text: &str) -> BTreeMap<&str, f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let mut found = BTreeMap::new();
@@ -124,7 +124,7 @@ fn series(text: &str) -> BTreeMap<&str, f64> {
     found
 }
 
-/// What the leader shows after the work below.
+/// The counter values that the leader must report at the end of the test below.
 const ENDS: &[(&str, f64)] = &[
     (
         "attempts_ended_total{queue=\"q\",outcome=\"succeeded\"}",
@@ -195,7 +195,7 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
             "{name} where nobody led"
         );
     }
-    // The one whose lease ran out is ready again, and nobody has asked for it since.
+    // The job whose lease expired is ready again, and no worker has claimed it.
     let waits = leader["punctual_oldest_ready_age_seconds{queue=\"q\"}"];
     assert!(waits > 1.0, "{waits} s");
     assert!(leader.contains_key("punctual_leader_claims_waiting"));

@@ -1,4 +1,4 @@
-//! Several nodes: who answers, and what is said when nobody can.
+//! Tests which node handles a request, and the errors when there is no leader.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use punctual_api::forward::Forwarded;
 use punctual_api::routes::{Access, Waits};
 use punctual_raft::{NodeAddress, Role};
 
-/// A follower of `leader`, which listens under `url`.
+/// Creates a follower of `leader`, whose API address is `url`.
 async fn following(leader: &Node, url: &str) -> Node {
     following_with(leader, url, Login::Off).await
 }
 
-/// The same, which asks its callers who they are, or not.
+/// Like [`following`], with the given authentication mode.
 pub(super) async fn following_with(leader: &Node, url: &str, login: Login) -> Node {
     leader.settled().await;
     let node = Node::with_login(login);
@@ -53,7 +53,7 @@ async fn a_follower_passes_the_whole_request_on_and_names_the_leader() {
         .must(412);
     assert_eq!(again.code(), "revision_mismatch");
     leader.ask("GET", path, "").await.must(200);
-    // The follower's own state has not seen it: a read is its own.
+    // The follower serves reads from its own state, which this test does not replicate to.
     follower.ask("GET", path, "").await.must(404);
 }
 
@@ -107,7 +107,7 @@ async fn calls_that_only_the_leader_can_answer_are_passed_on() {
     let workers = follower.ask("GET", "/v1/workers", "").await.must(200);
     assert_eq!(workers.body["items"][0]["worker_id"], "w");
     assert_eq!(workers.header("x-leader"), "http://one");
-    // Previews and bounds need nobody.
+    // The follower handles previews itself, without forwarding.
     let preview = r#"{"rule":{"every":"1h"}}"#;
     let local = follower
         .ask("POST", "/v1/schedules:preview", preview)

@@ -1,4 +1,4 @@
-//! Notices as people ask for them.
+//! Tests the notification settings of schedules and executions.
 
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ async fn a_submission_tells_of_its_end_alone() {
     assert_eq!(refused.pointer(), "/notify/on/1");
 }
 
-/// The value of `notify`, and the place that the refusal names.
+/// Invalid values of `notify`, each with the JSON pointer of the expected error.
 const WRONG: &[(&str, &str)] = &[
     (r#"{"queue":"a"}"#, "/notify/on"),
     (r#"{"on":[]}"#, "/notify/on"),

@@ -1,4 +1,4 @@
-//! Operations, from the request to the last execution, over the real leader.
+//! Tests bulk operations from start to finish, with the real leader.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::testing::each;
 const OPERATIONS: &str = "/v1/operations";
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-/// Submits executions to queue `q` and lets them fail for good.
+/// Submits executions to queue `q` and fails them permanently.
 async fn dead(nodes: &Nodes, ids: &[&str]) {
     for id in ids {
         let body =
@@ -31,7 +31,7 @@ fn path(operation: &Value) -> String {
     format!("{OPERATIONS}/{id}")
 }
 
-/// The operation as it is when it has ended.
+/// Waits until the operation stops running, and returns it.
 async fn ended(nodes: &Nodes, operation: &Value) -> Value {
     let call = format!("GET {}", path(operation));
     for _ in 0..100 {
@@ -51,7 +51,7 @@ fn of_the_page(mark: &str) -> Value {
     )
 }
 
-/// The first block of JSON behind `mark` on a page of the docs.
+/// The first JSON code block after the text `mark` in a documentation page.
 pub(super) fn example(page: &str, mark: &str) -> Value {
     let (_, rest) = page.split_once(mark).expect("the mark is on the page");
     let (_, rest) = rest.split_once("```json\n").expect("a block of JSON");
@@ -107,7 +107,7 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
     let mut from = each(lineage["items"].as_array().unwrap(), "replay_of");
     from.sort_unstable();
     assert_eq!(from, ["d1", "d2", "d3"]);
-    // The one that failed again is not replayed again.
+    // The operation does not replay a job that failed a second time.
     nodes.cluster.pass(3_000).await;
     assert!(nodes.claim(0, "w", 10, 1_000).await.is_empty());
     let shown = of_the_page("returns the progress");

@@ -1,4 +1,5 @@
-//! Options and reports that need feature level 3: backfills of gaps, deletion with open work, dead letter limits, audit filters.
+//! Tests options that need feature level 3: backfilling gaps, deleting a schedule with its open jobs, dead letter
+//! limits, and filters in audit records.
 
 use punctual_base::feature;
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ async fn put_daily(nodes: &Nodes) {
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
 }
 
-/// Backfills some days of February; returns the operation and the leases of all that is ready then.
+/// Backfills a range of days in February. Returns the operation, and the leases of all jobs that are then ready.
 async fn backfill(nodes: &Nodes, query: &str, (from, to): (u8, u8)) -> (Value, Vec<Value>) {
     let day = |day| format!("2026-02-{day:02}T00:00:00Z");
     let range = json!({"from": day(from), "to": day(to), "max_failed": 100});
@@ -55,7 +56,7 @@ async fn a_backfill_with_skip_succeeded_runs_only_the_failed_and_the_missing_tim
     let (_, leases) = backfill(&nodes, "", (2, 5)).await;
     nodes.say("w", "complete", &[reference(&leases[0])]).await;
     nodes.say("w", "fail", &[reference(&leases[1])]).await;
-    // The 2nd succeeded, the 3rd failed, the 4th is running.
+    // The run for 2 February succeeded, the 3rd failed, and the 4th is still running.
     let (operation, leases) = backfill(&nodes, "?skip_succeeded=true", (1, 6)).await;
     let days: Vec<_> = leases
         .iter()

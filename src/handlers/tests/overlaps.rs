@@ -1,4 +1,4 @@
-//! Overlap policies that keep an occurrence for later, from the definition to the worker.
+//! Tests the overlap policies that make an occurrence wait for an earlier run.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::whole::{EXECUTIONS, Nodes, reference};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-/// A schedule of every ten seconds whose first occurrence a worker has.
+/// Creates a schedule that fires every ten seconds, and keeps its first run leased for 35 s. Returns that lease.
 async fn busy(nodes: &Nodes, overlap: Value) -> Value {
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": overlap});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
@@ -69,7 +69,8 @@ async fn the_newest_occurrence_takes_the_place_of_what_runs() {
     nodes.cluster.check();
 }
 
-/// Else those that come would wait for, or be skipped because of, one that stands where nobody works.
+/// Unclaimed executions move with their schedule to a new queue. Otherwise one left in a queue without workers would
+/// block later runs.
 #[tokio::test(start_paused = true)]
 async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
     let nodes = Nodes::two(512).await;
@@ -87,7 +88,7 @@ async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
         .good("GET /v1/queues/deserted/stats", &Value::Null)
         .await;
     assert_eq!(stats["backlog"]["ready"], 0, "{stats:#}");
-    // One that runs stays where it is.
+    // A running execution stays in its queue.
     body["queue"] = json!("deserted");
     nodes.good(&put, &body).await;
     let id = moved[0]["execution_id"].as_str().unwrap();
@@ -97,7 +98,7 @@ async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
     nodes.cluster.check();
 }
 
-/// However long the first one runs, and whoever leads: one waits, and the others are skipped.
+/// With `buffer_one`, one occurrence waits and the others are skipped, even during a long run and a leader change.
 #[tokio::test(start_paused = true)]
 async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
     let nodes = Nodes::two(513).await;

@@ -1,4 +1,4 @@
-//! What needs somebody, the last hour, and the days of a schedule.
+//! Tests the overview's list of problems, its statistics for the last hour, and a schedule's daily counts.
 
 use punctual_base::feature;
 use serde_json::{Value, json};
@@ -140,7 +140,7 @@ async fn retries_that_would_hold_up_the_next_occurrence_are_warned_of() {
 #[tokio::test]
 async fn a_disk_that_runs_low_is_a_concern_before_work_is_rejected() {
     let node = crate::testing::Node::leading();
-    // Its reserve is 1 MiB.
+    // The test node's `disk_reserve` is 1 MiB.
     for (free, expected) in [
         (3 << 19, None),
         ((3 << 19) - 1, Some("is running low")),

@@ -1,4 +1,4 @@
-//! Policies and approvals. Tests begin on a Sunday at 08:00 UTC.
+//! Tests the policies and approvals of plans. The clock starts on a Sunday at 08:00 UTC.
 
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ async fn each_rule_denies_what_breaks_it_and_nothing_else() {
         policy(&admin, "p", json!({"rules": {rule: passes}})).await;
         let plan = admin.plan(json!([manifest]), &[]).await;
         assert_eq!(plan["status"], "approved", "{rule}");
-        // The stricter version comes between plan and apply.
+        // Tighten the policy between planning and applying.
         policy(&admin, "p", json!({"rules": {rule: denies}})).await;
         assert_eq!(
             admin.decide("apply", &plan).await,

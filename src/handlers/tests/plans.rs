@@ -1,4 +1,4 @@
-//! Manifests: plan, apply, adopt, force, prune, roll back.
+//! Tests managing objects with manifests: plan, apply, adopt, force, prune and roll back.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use punctual_base::time::Millis;
 
 pub(super) const JOBS: &str = "/v1/tenants/default/schedules";
 
-/// A node, and a token that asks it.
+/// A node, and the token with which to send it requests.
 #[derive(Clone)]
 pub(super) struct Person(pub(super) std::sync::Arc<Node>, pub(super) String);
 
@@ -60,7 +60,7 @@ impl Person {
             .await
     }
 
-    /// The plan, or the problem.
+    /// Creates a plan, and returns the response body: the plan or an error.
     pub(super) async fn plan(&self, manifests: Value, flags: &[&str]) -> Value {
         let body = json!({"collection": "c", "manifests": manifests});
         self.ask(
@@ -74,7 +74,7 @@ impl Person {
         .body
     }
 
-    /// The plan's status afterwards, or the code of the problem.
+    /// Sends the action `verb` for a plan. Returns the plan's new status, or the error code.
     pub(super) async fn decide(&self, verb: &str, plan: &Value) -> String {
         let id = plan["plan_id"]
             .as_str()
@@ -127,7 +127,7 @@ async fn what_is_applied_plans_to_nothing_and_that_writes_nothing() {
         json!({"a": 1, "b": null})
     );
     assert_eq!(admin.decide("apply", &plan).await, "succeeded", "a repeat");
-    // Other words for the same, in another order, at another time, on another cluster.
+    // Equivalent manifests give the same plan, despite different spelling, order, time and cluster.
     let mut same = manifests;
     same[0]["spec"]["rule"] = json!({"every": "1h", "jitter": "0s"});
     same.as_array_mut().unwrap().reverse();
@@ -244,7 +244,7 @@ async fn a_managed_object_is_edited_only_by_force_which_the_next_plan_undoes() {
             assert_eq!(after[field], before[field], "{method} {target}");
         }
     }
-    // A pause is no edit, and no plan lifts it.
+    // A pause does not count as an edit, and applying a plan does not end it.
     let plan = admin.plan(json!([job("a", 3)]), &[]).await;
     operator
         .ask("POST", &format!("{path}:pause"), Value::Null)

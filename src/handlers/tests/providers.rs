@@ -1,4 +1,5 @@
-//! Schedules at providers, with a worker and its jobs in memory: here plans, steps and gates.
+//! Tests managing schedules at external providers, using a fake provider and worker. This file covers plans, their
+//! steps, and the conditions that block steps.
 
 mod drift;
 mod gate;
@@ -29,7 +30,7 @@ fn policy(rules: Value) -> Value {
     with(json!({"kind": "Policy", "name": "p"}), "spec.rules", rules)
 }
 
-/// A provider and its worker.
+/// An in-memory provider, and the worker that applies steps to it.
 struct Site {
     admin: Person,
     name: &'static str,
@@ -57,7 +58,7 @@ impl Site {
         }
     }
 
-    /// With these manifests applied, and no step done.
+    /// Creates a provider and applies these manifests, without running any step.
     async fn with(manifests: Value) -> Self {
         let site = Self::of(Person::admin().await, "pg").await;
         site.admin.apply(manifests, &[]).await;
@@ -98,7 +99,7 @@ impl Site {
         self.post(call, body).await
     }
 
-    /// Observes and reports; answers the call to make.
+    /// Reports the job's observed state, and returns the write that the worker should send to the provider.
     async fn report(&self, lease: &Value, sent: Value) -> Value {
         let job = self.jobs.get(lease["payload"]["name"].as_str().unwrap());
         self.say(
@@ -110,7 +111,7 @@ impl Site {
             .take()
     }
 
-    /// The lease of the next step, and its call.
+    /// Claims the next step. Returns its lease, and the write to send to the provider.
     async fn begin(&self) -> (Value, Value) {
         let lease = self.claim("sys.step").await.expect("a step");
         let call = self.report(&lease, Value::Null).await;
@@ -146,13 +147,13 @@ impl Site {
         true
     }
 
-    /// Does every step that is due after so many seconds.
+    /// Advances the clock by `seconds`, then runs every step that is due.
     async fn work(&mut self, seconds: u64) {
         self.wait(seconds);
         while self.step().await {}
     }
 
-    /// Lets the lease of a worker that has died expire, and its step come back.
+    /// Advances the clock so that a crashed worker's lease expires and its step is ready again.
     async fn lose_lease(&self, seconds: u64) {
         self.wait(seconds - 1);
         self.admin.0.settled().await;

@@ -1,4 +1,4 @@
-//! What a token that reaches some queues of a tenant can do with the others: nothing, by any call.
+//! Tests that a token limited to some queues cannot access a tenant's other queues through any endpoint.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +10,17 @@ use punctual_api::routes::Route;
 
 const TENANT: &str = "/v1/tenants/a-1";
 
-/// Calls below a tenant whose path names no execution and no schedule. Each is in a test: by what its body names, by what it
-/// lists, or as being about the whole tenant. A new one has to be added here, and to one of them.
+/// The tenant routes whose path names no execution or schedule. Each has a test for the names in its body, for its list
+/// filtering, or for being tenant-wide. Add a new route here and to one of those tests.
 const OTHERS: &[&str] = &[
-    // Their bodies name queues, schedules or executions.
+    // These routes name queues, schedules or executions in their bodies.
     "createSchedule",
     "discardDeadLetters",
     "putSchedules",
     "replayDeadLetters",
     "submitExecution",
     "submitExecutions",
-    // See `groups::permissions`.
+    // Tested in `job_groups::permissions`.
     "cancelBatch",
     "createBatch",
     "getBatch",
@@ -30,12 +30,12 @@ const OTHERS: &[&str] = &[
     "retireHost",
     "retryBatch",
     "sealBatch",
-    // They list.
+    // These routes return filtered lists.
     "groupDeadLetters",
     "listDeadLetters",
     "listExecutions",
     "listSchedules",
-    // They are about the tenant: only a token for all its queues changes it, and each sees its figures.
+    // These routes are tenant-wide. Writes need a token for all queues; reads do not.
     "deleteCalendar",
     "getCalendar",
     "listCalendarGenerations",
@@ -69,14 +69,14 @@ const OTHERS: &[&str] = &[
     "tenantUsage",
 ];
 
-/// A token with every role below admin, for all of the tenant but the queue `b-q`.
+/// Creates a token with every role except admin. It can access the tenant's queues `a-*`, but not `b-q`.
 async fn bound(node: &Node, root: &str) -> String {
     let body = r#"{"token": "t", "roles": ["viewer", "producer", "worker", "operator"], "payloads": true,
         "tenants": ["a-1"], "queues": ["a-*"]}"#;
     created(node, root, body).await
 }
 
-/// An execution and a schedule of one name in a queue.
+/// Creates an execution and a schedule, both called `name`, in a queue.
 async fn make(node: &Node, root: &str, name: &str, queue: &str) {
     let work = json!({"execution_id": name, "kind": "k", "queue": queue, "delay": "1h", "unique": {"key": name}});
     let path = format!("{TENANT}/executions");
@@ -90,7 +90,7 @@ async fn make(node: &Node, root: &str, name: &str, queue: &str) {
         .must(201);
 }
 
-/// Both, as they are now.
+/// Reads the execution and the schedule called `name`.
 async fn seen(node: &Node, root: &str, name: &str) -> [Value; 2] {
     let mut both = [Value::Null, Value::Null];
     for (place, what) in both.iter_mut().zip(["executions", "schedules"]) {
@@ -179,7 +179,7 @@ async fn what_a_body_names_in_another_queue_is_not_there() {
     assert_eq!((status(0), status(1)), (Some(200), Some(403)));
     let taken = post("schedules", item("theirs")).await.must(403);
     assert_eq!(taken.code(), "queue_not_allowed");
-    // The holder of a unique key is in a queue of its own.
+    // The unique key is held by an execution in an inaccessible queue.
     for (on_conflict, status) in [("reject", 409), ("replace", 409), ("return_existing", 200)] {
         let unique = json!({"key": "theirs", "on_conflict": on_conflict});
         let work = json!({"kind": "k", "queue": "a-q", "unique": unique});

@@ -1,4 +1,4 @@
-//! Schedules from creation to deletion.
+//! Tests schedules from creation to deletion.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ async fn created(node: &Node) -> Answered {
     node.ask("PUT", DAILY, BODY).await.must(201)
 }
 
-/// Puts a schedule before the leader has decided what is due.
+/// Sends a `PUT` without first waiting for the leader to fire due occurrences.
 async fn at_once(node: &Node, target: &str, body: &str) -> Answered {
     answer(&node.api, request("PUT", target, body.as_bytes(), &[])).await
 }
@@ -440,7 +440,7 @@ async fn next_and_preview_tell_the_same_times() {
     assert_eq!(times(&next), times(&preview));
     assert_eq!(times(&next).len(), 3);
     assert_eq!(preview.body["exhausted"], false);
-    // Warnings are about what is to come, wherever the times begin.
+    // Warnings always cover the future, even if the preview starts in the past.
     let early = r#"{"rule":{"cron":"30 2 * * *","time_zone":"Europe/Berlin"},"after":"2024-01-01T00:00:00Z"}"#;
     let early = node
         .ask("POST", "/v1/schedules:preview", early)
@@ -482,7 +482,7 @@ async fn next_and_preview_tell_the_same_times() {
 async fn an_action_plans_again_when_it_was_superseded_and_gives_up_politely() {
     let node = Node::leading();
     created(&node).await;
-    // It shares no lock with the node, and its write is always a step ahead.
+    // The second API shares no locks with the node, and its write always lands first.
     let rival = node.rival();
     let edits = async |count: u8| {
         for n in 0..count {

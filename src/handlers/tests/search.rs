@@ -1,4 +1,4 @@
-//! Finding executions by id and by their end, and how long they are there to be found.
+//! Tests searching for executions by id and end time, and how long they are retained.
 
 use serde_json::json;
 
@@ -82,7 +82,7 @@ async fn a_tenants_retention_holds_where_the_queue_has_none() {
     submit(&node, "short", "q", true).await;
     submit(&node, "long", "own", true).await;
     node.wait(Millis::hours(2));
-    // Log time moves with the next entry.
+    // Write an entry, because log time only advances with entries.
     node.ask("PUT", "/v1/queues/later", "{}").await.must(201);
     assert_eq!(found(&node, "kind=a").await, "long");
 }

@@ -1,4 +1,4 @@
-//! Sessions from single sign-on as tokens. `tests/sso` tests how an identity is verified.
+//! Tests the tokens of single sign-on sessions. `tests/sso` tests how an identity is verified.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Queues, tenants, keys, worker calls, cluster, health, figures, the development clock.
+//! Tests the endpoints for queues, tenants, keys, workers, the cluster, health, metrics and the manual clock.
 
 use std::sync::atomic::Ordering;
 
@@ -241,7 +241,7 @@ async fn a_key_without_limits_tells_of_its_ready_work() {
     assert_eq!(none.must(404).code(), "key_not_found");
 }
 
-/// Clients shorten `/keys/..` before they send it, so nobody could set limits or sign a worker off.
+/// HTTP clients normalise paths like `/keys/..`, so a key or worker with such a name could not be addressed.
 #[tokio::test]
 async fn names_that_no_address_can_hold_are_refused_where_they_are_given() {
     let node = Node::leading();
@@ -403,7 +403,7 @@ async fn a_clock_that_nobody_confirms_is_shown_until_an_operator_accepts_it() {
         shown.body["clock"]["confirmed"].clone()
     };
     assert_eq!(confirmed().await, true);
-    // Until somebody has used it, a cluster takes any clock.
+    // Write something first, because an unused cluster accepts any clock.
     node.ask("PUT", "/v1/queues/q", "{}").await.must(201);
     node.cluster.jump(0, 7_200_000);
     node.cluster.pass(1_000).await;
@@ -499,7 +499,7 @@ async fn a_nearly_full_disk_takes_no_new_work_and_lets_the_rest_end() {
         let refused = node.ask(method, &target, body).await.must(507);
         assert_eq!(refused.code(), "disk_reserve", "{method} {target}");
     }
-    // A dry run writes nothing.
+    // A dry run is still allowed, because it writes nothing.
     let dry = format!("{executions}?dry_run");
     node.ask("POST", &dry, r#"{"kind":"a"}"#).await.must(200);
     let done = format!(

@@ -1,4 +1,4 @@
-//! Deleting a tenant: the hold, the way back, and what is left.
+//! Tests deleting a tenant: the hold period, aborting the deletion, and the data that remains.
 
 use serde_json::{Value, json};
 

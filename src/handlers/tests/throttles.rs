@@ -1,4 +1,4 @@
-//! Throttles and ramps, at every level.
+//! Tests throttles and ramps on the cluster, tenants, queues, keys and kinds.
 
 use std::sync::Arc;
 

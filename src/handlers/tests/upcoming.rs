@@ -1,4 +1,4 @@
-//! What comes next over all schedules, and finding them by how their names begin.
+//! Tests listing the upcoming occurrences of all schedules, and finding schedules by name prefix.
 
 use serde_json::Value;
 

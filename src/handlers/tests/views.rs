@@ -1,4 +1,4 @@
-//! What lists leave out, and what happens to things that are read and written back.
+//! Tests the basic and full views of lists, and writing back the objects that they return.
 
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ async fn a_basic_view_says_so_and_cannot_erase_a_payload() {
     let refused = node.ask("POST", SCHEDULES, &fresh).await.must(422);
     assert_eq!(refused.pointer(), "/payload");
 
-    // A patch keeps what it leaves out.
+    // A patch keeps the fields that it omits.
     let patched = node.ask("PATCH", DAILY, &basic).await.must(200);
     assert_eq!(patched.header("x-outcome"), "unchanged");
     assert_eq!(patched.body["payload"]["z"], json!(1.1));
@@ -97,7 +97,7 @@ async fn a_full_item_is_written_back_unchanged_and_copied_to_another_cluster() {
     let again = node.ask("POST", BATCH, &batch).await.must(200);
     assert_eq!(again.body["items"][0]["outcome"], "unchanged");
 
-    // There the revision says nothing: it creates, and a repeat changes nothing.
+    // Another cluster ignores the revision: the first write creates the schedule, and a second one changes nothing.
     for (method, target, body) in [("PUT", DAILY, &full), ("POST", BATCH, &batch)] {
         let other = Node::leading();
         other.ask("PUT", "/v1/queues/q", "{}").await.must(201);
@@ -123,7 +123,7 @@ async fn a_full_item_is_written_back_unchanged_and_copied_to_another_cluster() {
             let original = serde_json::from_str::<Value>(&full).unwrap();
             assert_eq!(copy.body[field], original[field], "{field}");
         }
-        // It still protects what somebody has changed there.
+        // The revision still prevents overwriting a change made on the other cluster.
         let edit = r#"{"priority":9}"#;
         other.ask("PATCH", DAILY, edit).await.must(200);
         let stale = other.ask("PUT", DAILY, &full).await.must(412);

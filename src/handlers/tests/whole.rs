@@ -1,4 +1,4 @@
-//! The API over the real leader: what workers live through, on two nodes.
+//! Provides a two-node test cluster with real leaders, and tests the life cycle of jobs on it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Two nodes that ask nobody who they are; the first leads.
+    /// Creates two nodes without authentication. The first is the leader.
     pub(super) async fn two(seed: u64) -> Self {
         Self::with_login(seed, Login::Off).await
     }
@@ -99,12 +99,12 @@ impl Nodes {
         self.ask(0, "POST", EXECUTIONS, &body).await.must(201);
     }
 
-    /// A request as it is, to the first node.
+    /// Sends a prepared request to the first node.
     pub(super) async fn raw(&self, request: punctual_api::call::Request) -> Answered {
         answer(&self.apis[0], request).await
     }
 
-    /// A call on the first node that must succeed.
+    /// Sends a request to the first node, asserts that it succeeds, and returns the body.
     pub(super) async fn good(&self, call: &str, body: &Value) -> Value {
         let (method, target) = call.split_once(' ').expect("a method and a target");
         let answer = self.ask(0, method, target, body).await;
@@ -112,13 +112,12 @@ impl Nodes {
         answer.body
     }
 
-    /// An execution as it is now.
     pub(super) async fn execution(&self, id: &str) -> Value {
         let target = format!("GET {EXECUTIONS}/{id}");
         self.good(&target, &Value::Null).await
     }
 
-    /// One item of a worker's report.
+    /// Sends a worker's report to `/v1/leases:{what}`, and returns the result of each item.
     pub(super) async fn say(&self, worker: &str, what: &str, items: &[Value]) -> Vec<Value> {
         let body = json!({"worker_id": worker, "leases": items});
         let answer = self.good(&format!("POST /v1/leases:{what}"), &body).await;
@@ -198,7 +197,7 @@ async fn work_goes_from_submission_to_result_through_either_node() {
     nodes.cluster.check();
 }
 
-/// One report: eight complete, one fails, one has a stale token.
+/// In one report, eight items complete, one fails, and one has a stale fencing token.
 #[tokio::test(start_paused = true)]
 async fn batch_items_fail_alone() {
     let nodes = Nodes::two(2).await;

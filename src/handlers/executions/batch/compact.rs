@@ -10,7 +10,8 @@ use punctual_base::width;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_wire as wire;
 
-/// For each item, whether only its payload differs from the previous item. The items are the same afterwards.
+/// For each item, whether only its payload differs from the previous item. `items` is modified temporarily, and then
+/// restored.
 pub(super) fn alike(
     items: &mut [wire::SubmitExecution],
     traceparents: &[Option<String>],
@@ -21,7 +22,7 @@ pub(super) fn alike(
         let Some([previous, item]) = items.get_mut(at - 1..=at) else {
             continue;
         };
-        // These make the execution depend on other executions.
+        // These fields make the result depend on other executions.
         if item.execution_id.is_some() || item.unique.is_some() || item.after.is_some() {
             continue;
         }
@@ -38,11 +39,11 @@ fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::J
     }
 }
 
-/// Finds runs: consecutive items that are alike, and were created by one log entry.
+/// Finds runs of consecutive items that differ only in payload and were created by one log entry.
 pub(super) struct Runs<'a> {
     results: &'a [ItemResult],
     alike: &'a [bool],
-    /// Items before this one belong to a run that was examined already.
+    /// Items before this index belong to a run that was already examined.
     examined: usize,
 }
 
@@ -76,8 +77,8 @@ impl<'a> Runs<'a> {
             .number()
             .checked_sub(Revision::new(index, 0).number())?;
         let last = u32::try_from(place.checked_add(width::to_u64(run.len()))?).ok()?;
-        // Commands keep their order. If the revisions at both ends are as far apart as the items, those between are
-        // consecutive. They are not if a worker has already changed one of the two executions.
+        // Commands keep their order. So if the first and last revision are as far apart as their items, the revisions
+        // between them are consecutive. The check fails if a worker has already changed either execution.
         if read(run.last()?.0)? != Revision::new(index, last) {
             return None;
         }

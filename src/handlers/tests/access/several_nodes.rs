@@ -1,4 +1,4 @@
-//! Rights where a call passes more than one node.
+//! Tests permissions for requests that are forwarded between nodes.
 
 use super::*;
 use punctual_api::access::first::tend_access;
@@ -6,20 +6,20 @@ use punctual_api::access::first::tend_access;
 #[tokio::test]
 async fn the_leader_judges_what_other_nodes_pass_on() {
     let (leader, root) = guarded().await;
-    // A node with an empty state of its own: it knows no token, so it lets nobody in by itself.
+    // This follower has its own empty state, so it knows no tokens and rejects the request.
     let follower = following_with(&leader, "", Login::Required).await;
     let denied = ask(&follower, &root, "PUT", "/v1/queues/q", "{}").await;
     assert_eq!(denied.must(401).code(), "unauthenticated");
-    // One that trusts its callers passes on that it does.
+    // A follower that requires no tokens vouches for the requests that it forwards.
     let trusting = following_with(&leader, "", Login::Optional).await;
     trusting.ask("PUT", "/v1/queues/q", "{}").await.must(201);
-    // What only a node may say is nothing in the mouth of a client.
+    // A client cannot use the internal `credential` header.
     let forged = [("credential", "vouched")];
     let denied = leader.ask_with("PUT", "/v1/queues/q2", "{}", &forged).await;
     denied.must(401);
 }
 
-/// Asks one of two nodes.
+/// Sends a request with `token` to one of the two nodes.
 async fn say(nodes: &Nodes, node: usize, token: &str, call: &str, body: &str) -> Answered {
     let (method, target) = call.split_once(' ').unwrap();
     let bearer = format!("Bearer {token}");
@@ -61,7 +61,7 @@ async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
                 .await
                 .must(403);
         }
-        // What a body names is judged where the call is carried out, and noted there.
+        // Names in the body are checked on the node that handles the request, which also records the denial.
         let body = r#"{"token": "w", "roles": ["worker"], "queues": ["a"]}"#;
         let made = say(&nodes, 0, root, "POST /v1/tokens", body)
             .await
@@ -79,7 +79,7 @@ async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
                 .await
                 .must(401);
         }
-        // What was noted reaches the log within a minute, from either node.
+        // Records from either node reach the audit log within a minute.
         nodes.cluster.pass(70_000).await;
         let audit = "GET /v1/audit?object=access,token";
         let audit = say(&nodes, 0, root, audit, "").await.must(200);

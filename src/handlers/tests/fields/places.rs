@@ -1,8 +1,8 @@
-//! For each request type with limits, a request that contains it.
+//! Lists a sample request for each request type that has limits.
 
 use super::{EXECUTIONS, SCHEDULES};
 
-/// Where a request holds an object of a type: type, call, body, place in it.
+/// For each type: its name, an endpoint, a body that contains the type, and its JSON pointer in that body.
 pub(super) const PLACES: &[(&str, &str, &str, &str)] = &[
     ("AdvanceClock", "/v1/dev/clock:advance", "{}", ""),
     (

@@ -1,4 +1,4 @@
-//! Batches: members, follow-ups, retries, cancellation and expiry.
+//! Tests batches: members, follow-ups, retries, cancellation and expiry.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::{GUIDE, Site, TENANT, text};
 use crate::testing::each;
 use crate::tests::operations::example;
 
-/// The guide's batch with two members, one from each endpoint. Returns its id.
+/// Creates the user guide's example batch, and adds one member through each submit endpoint. Returns the batch id.
 async fn guide_batch(site: &Site) -> String {
     let batch = site.post("batches", example(GUIDE, "Over HTTP")).await;
     let id = text(&batch["batch_id"]);

@@ -1,4 +1,4 @@
-//! Schedules that run after other schedules, and the results that leases carry.
+//! Tests schedules that run after other schedules, and the parent results in their leases.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use super::{GUIDE, Site, text};
 use crate::testing::each;
 use crate::tests::operations::example;
 
-/// The guide's example. Both parents are due once when this returns; their leases are in the order of the example.
+/// Creates the user guide's example chain, and lets both parents fire once. Returns the leases of `extract` and
+/// `clean`.
 async fn guide_chain(seed: u64) -> (Site, [Value; 2]) {
     let site = Site::new(seed).await;
     let rule = json!({"rule": {"every": "1h", "anchor": "2020-01-01T00:00:00Z"}});

@@ -1,4 +1,4 @@
-//! Runs on every host, and the list of hosts.
+//! Tests schedules that run on every host, and the list of hosts.
 
 use serde_json::{Value, json};
 

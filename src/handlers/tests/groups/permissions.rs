@@ -1,4 +1,4 @@
-//! What tokens for some queues or tenants can see of chains, batches and hosts.
+//! Tests access to chains, batches and hosts with tokens that are limited to some queues or tenants.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Nightly pipelines over the API: backfills, windows, warnings, expired results and problems that `status` must show.
+//! Tests nightly pipelines through the API: backfills, time windows, warnings, expired results, and the problems that
+//! `status` must show.
 
 use serde_json::{Value, json};
 
@@ -22,7 +23,7 @@ impl Site {
             .await;
     }
 
-    /// Runs the ready executions, which must be of these kinds. Each returns its kind.
+    /// Completes the ready executions, which must be of these kinds. Each job's result is its kind.
     async fn run(&self, kinds: &[&str]) -> Vec<Value> {
         let mut leases = self.claim(json!({})).await;
         leases.sort_by_key(|lease| lease["kind"].to_string());

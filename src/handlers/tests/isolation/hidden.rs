@@ -1,4 +1,4 @@
-//! A token that cannot read payloads cannot get at them by changing a schedule.
+//! Tests that a token that may not read payloads cannot obtain them by patching a schedule.
 
 use serde_json::json;
 

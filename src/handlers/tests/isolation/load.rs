@@ -1,4 +1,4 @@
-//! A tenant at one of its limits gets 429, and other tenants are served as usual.
+//! Tests that a tenant at one of its limits gets 429, while other tenants are served as usual.
 
 use std::sync::Arc;
 
@@ -117,7 +117,7 @@ async fn minting_a_token_does_not_give_a_tenant_more_waiting_claims() {
 #[tokio::test]
 async fn an_oversized_spec_is_rejected_before_it_is_parsed() {
     let node = Node::leading();
-    // Parsing it would report the unknown field instead.
+    // If the spec were parsed, the error would be about the unknown field instead of the size.
     let spec = json!({"unknown": "x".repeat(1 << 20)});
     let plan = json!({"collection": "c", "manifests": [{"kind": "Schedule", "name": "default/a", "spec": spec}]});
     let rejected = node

@@ -1,4 +1,4 @@
-//! A minted token carries its parent's name and ends with the secret that minted it.
+//! Tests that a derived token is audited under its parent's name, and expires with the parent's secret.
 
 use serde_json::{Value, json};
 

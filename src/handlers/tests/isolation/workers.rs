@@ -1,4 +1,4 @@
-//! A worker belongs to the tenants of its token.
+//! Tests that a worker belongs to the tenants of its token, and that other tenants cannot affect it.
 
 use serde_json::{Value, json};
 

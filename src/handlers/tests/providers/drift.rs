@@ -1,9 +1,9 @@
-//! Scans, the classes of drift, and jobs of others.
+//! Tests provider scans, drift classes, and jobs that Punctual does not manage.
 
 use super::*;
 
 impl Site {
-    /// Reports the next scan, and does what follows from it.
+    /// Reports `body` as the result of the next scan, and runs the steps that this causes.
     async fn scan_as(&mut self, body: Value) -> Value {
         self.wait(70);
         let answer = self

@@ -1,4 +1,5 @@
-//! Repairs, takeovers, replays and rollouts pass the policies that plans pass, and the audit log says which.
+//! Tests that repairs, takeovers, replays and rollouts are checked against the same policies as plans, and that the
+//! audit log names those policies.
 
 use super::*;
 use crate::tests::access::created;
@@ -31,7 +32,7 @@ impl Site {
         who.ask("POST", &path, json!({"action": action})).await.body
     }
 
-    /// Disables the jobs by hand, and lets the worker find that.
+    /// Disables jobs directly at the provider, and lets the worker detect the drift.
     pub(super) async fn disable(&mut self, numbers: std::ops::Range<usize>) {
         self.wait(10);
         for name in numbers.map(|i| format!("j{i}")) {
@@ -67,7 +68,7 @@ pub(super) fn many(count: usize, sql: &str) -> Value {
     (0..count).map(|i| job(&format!("j{i}"), sql)).collect()
 }
 
-/// As `config/starter-policy.yaml`, which a black-box test applies.
+/// The same policies as `config/starter-policy.yaml`, which a black-box test applies.
 fn starter() -> Value {
     json!([
         {"kind": "Policy", "name": "deletions-and-moves", "spec": {"scope": {"operations": ["delete", "move"]}, "rules": {"approvers": {}}}},
@@ -77,7 +78,7 @@ fn starter() -> Value {
 
 #[tokio::test]
 async fn automatic_repair_beyond_the_blast_radius_becomes_a_plan() {
-    // A limit that denies ordinary plans makes repairs wait.
+    // A limit that would deny an ordinary plan makes repairs wait for approval instead.
     for policies in [starter(), json!([policy(json!({"max_changes": 5}))])] {
         let mut site = Site::with_jobs(8).await;
         site.govern(policies).await;
@@ -89,7 +90,7 @@ async fn automatic_repair_beyond_the_blast_radius_becomes_a_plan() {
             (&plan["author"]["by"], &plan["change_count"]),
             (&json!("automatic repair"), &json!(8))
         );
-        // Neither one repair at a time nor a smaller plan gets past it.
+        // Neither a single repair nor a smaller plan avoids the approval.
         let fixed = site.act(&site.admin, "j0", "repair").await;
         assert_eq!(fixed["operation"]["approvals_missing"], 1);
         assert_eq!(
@@ -169,7 +170,7 @@ async fn a_manual_repair_needs_the_approvers_and_the_window_of_a_plan() {
         "approval"
     );
     site.work(0).await;
-    // Asking again does not make somebody else the author.
+    // A second user who repeats the repair request does not become its author.
     site.act(&site.admin, "j0", "repair").await;
     assert_eq!(
         site.act(&ada, "j0", "approve").await["code"],

@@ -1,4 +1,5 @@
-//! Health: the evidence of runs, what `apply` retries, unfinished plans, and the totals that are derived from it.
+//! Tests the health of managed resources: run results, retries by `apply`, unfinished plans, and the summaries of all
+//! these.
 
 use super::*;
 use punctual_base::feature;
@@ -8,7 +9,7 @@ fn native() -> Value {
 }
 
 impl Site {
-    /// Waits for the newest feature level.
+    /// Like `with`, but also waits for the newest feature level.
     pub(super) async fn current(manifests: Value) -> Self {
         let site = Self::with(manifests).await;
         let node = &site.admin.0;
@@ -24,7 +25,7 @@ impl Site {
         site
     }
 
-    /// Runs what is ready in the queue `default`. `verb` is `complete` or `fail`.
+    /// Runs the ready jobs in the queue `default`. `verb` is `complete` or `fail`.
     pub(super) async fn run_native(&self, verb: &str) {
         let claim = json!({"worker_id": "native", "queues": ["default"], "max": 100, "wait_ms": 0});
         let claimed = self.admin.ask("POST", "/v1/leases:claim", claim).await;

@@ -1,4 +1,5 @@
-//! Moves of a job that is due every minute: each minute runs on exactly one side.
+//! Tests moving a job between Punctual and providers. The job is due every minute, and each minute must run on exactly
+//! one side.
 
 use super::*;
 use punctual_base::time::Timestamp;
@@ -7,7 +8,7 @@ fn native() -> Value {
     json!({"kind": "Schedule", "name": "default/a", "spec": {"rule": {"cron": "* * * * *"}}})
 }
 
-/// A provider that runs its job, and keeps a history or not.
+/// A fake provider that runs its job every minute, with or without a run history.
 struct Running {
     site: Site,
     has_history: bool,
@@ -16,7 +17,7 @@ struct Running {
 }
 
 impl Running {
-    /// Ten seconds after a run, with the move planned.
+    /// Sets up a job and applies the plan that moves it, ten seconds after a run.
     async fn moving(from: Value, to: Value, has_history: bool) -> Self {
         let mut this = Self {
             site: Site::with(json!([from])).await,
@@ -35,7 +36,7 @@ impl Running {
         self.site.admin.0.api.leader.now().millis() / 60_000
     }
 
-    /// To ten seconds after the next minute.
+    /// Advances the clock to ten seconds past the next minute, and runs the due jobs.
     async fn pass(&mut self) {
         let (minute, node) = (self.minute() + 1, &self.site.admin.0);
         node.wait(Timestamp::from_millis(minute * 60_000 + 10_000).since(node.api.leader.now()));
@@ -63,7 +64,7 @@ impl Running {
         }
     }
 
-    /// One attempt, whose call and whose answer each take a minute, so that its lease is lost.
+    /// Attempts one step. The write and its response each take a minute, so the lease expires.
     async fn limp(&mut self) {
         let Some(lease) = self.site.claim("sys.step").await else {
             return self.pass().await;

@@ -1,4 +1,4 @@
-//! Tokens that are limited to a tenant, bulk repairs and renaming.
+//! Tests the control plane with tokens that are limited to a tenant. Also tests bulk repairs and renaming.
 
 use super::gate::many;
 use super::*;

@@ -1,5 +1,5 @@
-//! A property: whatever goes wrong at a provider, a job is reported as healthy only if the provider held it, enabled and
-//! as its manifest says, at some time in the last three scan periods.
+//! Tests health reporting under random provider faults. A job may be reported as healthy only if, at some time in the
+//! last three scan periods, the provider had it enabled and matching its manifest.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ struct World {
     dice: u64,
     /// The `sql` in each job's manifest.
     wanted: BTreeMap<&'static str, u64>,
-    /// When the provider last held each job as it is wanted now.
+    /// When each job at the provider last matched its current manifest.
     true_at: BTreeMap<&'static str, Timestamp>,
-    /// Which of scans and steps its worker does: a fault of the worker lasts.
+    /// Whether the worker handles scans and steps, respectively. A worker fault lasts for several turns.
     serves: [bool; 2],
     seen: BTreeSet<String>,
 }
@@ -35,7 +35,7 @@ impl World {
         with(job(name, &sql.to_string()), "drift", json!(class))
     }
 
-    /// A quarantined job keeps its version, and gets no plan.
+    /// Applies a new version of a job. A quarantined job gets no plan, and keeps its version.
     async fn deploy(&mut self, name: &'static str) {
         let sql = self.wanted[name] + 1;
         let admin = &self.site.admin;
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// A list may fail or leave jobs out. It never shows a job that is not there.
+    /// Runs a scan, which may fail or omit jobs, but never lists a job that does not exist.
     async fn scan(&mut self) {
         let Some(lease) = self.site.claim("sys.scan").await else {
             return;
