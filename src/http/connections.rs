@@ -1,11 +1,10 @@
-//! The connections of a server: whose turn it is on each, and who goes when there is no room.
+//! Tracks the server's connections and the memory that their requests and responses use. At a limit, it disconnects the
+//! clients that keep the node waiting, so idle or slow clients cannot lock out others.
 //!
-//! Purpose: connections and the bytes of requests and answers are bounded over all callers, and neither silence nor a slow
-//! peer may use the bounds up: at one of them, whoever has kept the node waiting gives way. Callers: `server`.
 //! Invariants:
-//! 1. A connection for which the node works now is never cut: its caller is owed an answer.
-//! 2. What a request or answer holds is counted from its first byte in memory until its last byte is gone.
-//! 3. On a connection of HTTP/2 each stream gives way by itself; the connection that carries them is cut when none is worked on.
+//! 1. A connection is never closed while the node is handling its request.
+//! 2. A request or response counts against the memory limit from its first buffered byte until its last byte is freed.
+//! 3. HTTP/2 streams are closed individually. Their connection is closed only when the node is handling none of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,17 +19,19 @@ use tokio::time::Instant;
 
 use punctual_validate::problem::{Code, Error};
 
-/// Bytes of requests and answers in memory.
+/// Maximum total bytes of requests and responses in memory.
 const ROOM_BYTES: usize = 256 << 20;
-/// So long a transfer may take before it gives way to others.
+/// A transfer that takes longer than this may be aborted to free memory.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Bytes of an answer that a stream of HTTP/2 hands over at once. The library holds that much for a reader that takes nothing.
+/// Size of the chunks in which an HTTP/2 response is passed to hyper, which buffers this much for a client that does
+/// not read.
 pub(super) const PIECE: usize = 16 * 1024;
-/// So long a request waits for room.
+/// How long a request waits for free buffer space.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
-/// So often it looks for a transfer that may be cut.
+/// How often a request that waits for buffer space looks for slow transfers to abort.
 const ROOM_LOOK: Duration = Duration::from_millis(100);
-/// Of the connections that may be closed for a new one, one in so many is, so that a flood costs few looks.
+/// At the connection limit, one in this many idle connections is closed at a time, so that a flood of new connections
+/// causes few scans.
 const CLOSED_SHARE: usize = 256;
 
 #[derive(Debug, Default)]
@@ -39,11 +40,11 @@ pub(super) struct Connections {
     room: Arc<Room>,
 }
 
-/// What requests and answers hold in memory.
+/// The total memory used by requests and responses.
 #[derive(Debug, Default)]
 struct Room {
     held: AtomicUsize,
-    /// Some of it became free.
+    /// Notified when memory is freed.
     freed: Notify,
 }
 
@@ -51,19 +52,19 @@ struct Room {
 struct Open {
     count: u64,
     all: BTreeMap<u64, Arc<Connection>>,
-    /// When slow transfers were looked for.
+    /// The time of the last scan for slow transfers.
     looked: Option<Instant>,
 }
 
-/// One of them, or a stream of one.
+/// A client connection, or one stream of an HTTP/2 connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     turn: Mutex<Turn>,
-    /// The connection that carries this stream.
+    /// For an HTTP/2 stream, the connection that it belongs to.
     carrier: Option<Arc<Connection>>,
-    /// What is left of the answer of a stream: here, so that it is gone when the stream is cut.
+    /// The unsent part of an HTTP/2 response. It is kept here so that closing the stream frees it.
     answer: Mutex<Bytes>,
-    /// Who reads the connection: hyper does not look at it again by itself when a request has ended.
+    /// Wakes the task that reads the connection, because hyper does not poll it again when a request ends.
     reader: AtomicWaker,
     cut: Notify,
     room: Arc<Room>,
@@ -71,38 +72,38 @@ pub(super) struct Connection {
 
 #[derive(Clone, Copy, Debug)]
 struct Turn {
-    /// Requests so far.
+    /// The number of requests started.
     begun: u64,
-    /// Those whose answers are delivered.
+    /// The number of responses completely sent.
     ended: u64,
-    /// The node works on one of them.
+    /// Set while the node is handling a request.
     work: Option<Work>,
-    /// It works for so many of the streams that are carried here.
+    /// The number of this connection's HTTP/2 streams whose requests the node is handling.
     streams: usize,
-    /// The answer to the last one is on its way.
+    /// Whether the latest response is still being sent.
     is_leaving: bool,
-    /// Since when the peer is expected to send or to read.
+    /// When the node started waiting for the client to send or read.
     since: Instant,
     held: usize,
     is_cut: bool,
 }
 
-/// What the node does for a connection.
+/// How the node is handling a connection's current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
-    /// It answers as soon as it can.
+    /// The node responds as soon as it can.
     Answers,
-    /// It waits for work or a result.
+    /// The request waits for jobs or a result.
     Waits,
 }
 
 impl Connections {
-    /// A new one, until the result is dropped.
+    /// Registers a new connection until the returned guard is dropped.
     pub(super) fn open(self: &Arc<Self>) -> Opened {
         self.add(None)
     }
 
-    /// A new stream on `carrier`.
+    /// Registers a new HTTP/2 stream on the connection `carrier`.
     pub(super) fn open_stream(self: &Arc<Self>, carrier: &Arc<Connection>) -> Opened {
         self.add(Some(Arc::clone(carrier)))
     }
@@ -136,7 +137,7 @@ impl Connections {
         }
     }
 
-    /// Closes those that have kept the node waiting for longest.
+    /// Closes the connections that have kept the node waiting for longest.
     pub(super) fn close_quietest(&self) {
         let open = self.open.lock();
         let waiting = |c: &&Arc<Connection>| c.carrier.is_none() && c.turn.lock().is_peers();
@@ -147,7 +148,7 @@ impl Connections {
         }
     }
 
-    /// Cuts transfers that have taken long, until what they hold makes room for `more`; the largest go first.
+    /// Aborts slow transfers, largest first, until there is space for `more` bytes.
     fn make_room(&self, more: usize) {
         let mut open = self.open.lock();
         if open.looked.is_some_and(|at| at.elapsed() < ROOM_LOOK / 2) {
@@ -169,14 +170,15 @@ impl Connections {
 }
 
 impl Turn {
-    /// Whether the node waits for the peer.
+    /// Whether the node is waiting for the client.
     const fn is_peers(&self) -> bool {
         self.work.is_none() && self.streams == 0 && !self.is_cut
     }
 }
 
 impl Connection {
-    /// Ends it, if the peer has kept the node waiting for so long. How many bytes that frees.
+    /// Closes the connection if the client has kept the node waiting for at least `patience`. Returns the number of
+    /// bytes freed.
     fn cut(&self, patience: Duration) -> usize {
         let mut turn = self.turn.lock();
         if !turn.is_peers() || turn.since.elapsed() < patience {
@@ -187,43 +189,43 @@ impl Connection {
         let held = turn.held;
         drop(turn);
         if !std::mem::take(&mut *self.answer.lock()).is_empty() {
-            // Nobody looks at a stream whose reader takes nothing.
+            // Release the memory now, because a stream whose client does not read is never polled again.
             self.holds(0);
         }
         held
     }
 
-    /// Resolves when it has to end.
+    /// Resolves when the connection must be closed to free capacity.
     pub(super) async fn until_cut(&self) {
         self.cut.notified().await;
     }
 
-    /// The peer has sent the first byte of a request.
+    /// Records that the client has sent the first byte of a request.
     pub(super) fn began_head(&self) {
         self.turn.lock().since = Instant::now();
     }
 
-    /// Requests so far.
+    /// The number of requests started.
     pub(super) fn begun(&self) -> u64 {
         self.turn.lock().begun
     }
 
-    /// Requests whose answers are delivered.
+    /// The number of responses completely sent.
     pub(super) fn ended(&self) -> u64 {
         self.turn.lock().ended
     }
 
-    /// Whether a request waits for work or a result.
+    /// Whether the current request is a long poll.
     pub(super) fn waits(&self) -> bool {
         self.turn.lock().work == Some(Work::Waits)
     }
 
-    /// Who reads the connection is woken when the last answer is gone.
+    /// Registers the reading task, to be woken when the current response has been sent.
     pub(super) fn reads(&self, reader: &std::task::Waker) {
         self.reader.register(reader);
     }
 
-    /// Everything that hyper had to write is written.
+    /// Records that hyper has flushed its output, which completes any pending response.
     pub(super) fn delivered(&self) {
         if !self.turn.lock().is_leaving {
             return;
@@ -236,7 +238,7 @@ impl Connection {
         self.reader.wake();
     }
 
-    /// How long nothing has moved on it while the node waited for the peer.
+    /// How long the node has been waiting for the client without any progress.
     pub(super) fn quiet_for(&self) -> Duration {
         let turn = self.turn.lock();
         match turn.is_peers() {
@@ -245,15 +247,15 @@ impl Connection {
         }
     }
 
-    /// The next piece of a stream's answer; an error when it was cut, `None` behind the last.
+    /// The next chunk of an HTTP/2 response. Returns `None` at the end, and an error if the stream was aborted.
     pub(super) fn piece(&self) -> Option<std::io::Result<Bytes>> {
         let mut answer = self.answer.lock();
         let length = answer.len().min(PIECE);
-        // Copied, because a part of a buffer keeps all of it.
+        // Copy the chunk, because a slice would keep the whole buffer alive.
         let piece = Bytes::copy_from_slice(&answer.split_to(length));
         let left = answer.len();
         drop(answer);
-        // Behind the answer: a cut takes the rest of it away, which must not look like its end.
+        // Check this after reading the buffer: an abort empties it, which must not look like a normal end.
         if self.turn.lock().is_cut {
             return Some(Err(std::io::Error::other(
                 "the response was aborted to free memory for other requests",
@@ -263,14 +265,15 @@ impl Connection {
         (!piece.is_empty()).then_some(Ok(piece))
     }
 
-    /// Something moved on a stream, so the connection that carries it is not quiet.
+    /// Applies `change` to this stream's connection, and resets that connection's idle time.
     fn moves_carrier(&self, change: impl FnOnce(&mut Turn)) {
         if let Some(carrier) = &self.carrier {
             carrier.change(change);
         }
     }
 
-    /// Holds `bytes` in all from now on. Whether all connections together hold too much then.
+    /// Sets the number of bytes that this connection buffers. Returns `true` if it grew, and the total is now over the
+    /// limit.
     fn holds(&self, bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.turn.lock().held, bytes);
         self.moves_carrier(|_| {});
@@ -290,7 +293,7 @@ impl Connection {
     }
 }
 
-/// An open connection.
+/// Keeps a connection registered until dropped.
 #[derive(Debug)]
 pub(super) struct Opened {
     number: u64,
@@ -313,7 +316,7 @@ impl Drop for Opened {
     }
 }
 
-/// A request in hand, from its head until its answer is made.
+/// Tracks one request on a connection, from the arrival of its headers until its response is built.
 #[derive(Debug)]
 pub(super) struct Exchange {
     connection: Arc<Connection>,
@@ -327,34 +330,35 @@ impl Exchange {
         Self { connection, all }
     }
 
-    /// From now on it is the node's turn.
+    /// Marks the request as being handled, which protects its connection from being closed.
     pub(super) fn work(&self, work: Work) {
         self.connection.change(|turn| turn.work = Some(work));
         self.connection.moves_carrier(|turn| turn.streams += 1);
         if work == Work::Waits {
-            // The peer may have ended already, which did not matter before.
+            // Check whether the client has already disconnected, which matters only for a long poll.
             self.connection.reader.wake();
         }
     }
 
-    /// The request, or then its answer, holds `bytes` in all, whatever there is. Slow transfers give way if it is too much.
+    /// Sets the number of bytes that the request or its response buffers, without waiting. Aborts slow transfers if the
+    /// total is over the limit.
     pub(super) fn holds(&self, bytes: usize) {
         if self.connection.holds(bytes) {
             self.all.make_room(0);
         }
     }
 
-    /// The answer of a stream, which it holds until its reader has taken it.
+    /// Buffers the response of an HTTP/2 stream until the client has read it.
     pub(super) fn answers(&self, answer: Bytes) {
         let length = answer.len();
         *self.connection.answer.lock() = answer;
         self.holds(length);
     }
 
-    /// The same as soon as there is room.
+    /// Like [`ActiveRequest::set_buffered`], but first waits until there is enough free space.
     ///
     /// # Errors
-    /// `too_many_requests` when there is none for five seconds.
+    /// `too_many_requests` if there is no space within five seconds.
     pub(super) async fn waits_to_hold(&self, bytes: usize) -> Result<(), Error> {
         let more = bytes.saturating_sub(self.connection.turn.lock().held);
         let room = &self.all.room;

@@ -1,10 +1,10 @@
-//! A connection whose silences have deadlines.
+//! Wraps an HTTP/1.1 socket with separate timeouts for an idle connection, slow headers and a client that does not
+//! read. It also detects a disconnect behind pipelined data, and makes sure that error responses arrive completely.
 //!
-//! Purpose: tell an idle connection from a slow head and from a peer that does not read, each with a deadline of its own;
-//! see the peer's end whatever it sent before; deliver refusals whole. Callers: `server`.
 //! Invariants:
-//! 1. While a request is in hand or its answer on its way there is no deadline on reading (its body has one in `reading`).
-//! 2. Hyper is given one request at a time, so its buffer is empty while it answers, and the socket is watched.
+//! 1. There is no read timeout while a request is handled or its response is sent. The body has its own timeout, in
+//!    `request_reader`.
+//! 2. Hyper gets one request at a time. So its read buffer is empty while it responds, and it keeps polling the socket.
 
 use std::future::Future;
 use std::io;
@@ -23,9 +23,9 @@ use crate::connections::Connection;
 use crate::framing::Framing;
 use crate::reading::unread_head;
 
-/// Most bytes that are taken from a peer behind its request.
+/// Maximum number of bytes that are read ahead, past the end of the current request.
 const AHEAD_MAX: usize = 64 * 1024;
-/// Most bytes of a refused request that are read on for.
+/// Maximum number of bytes of a rejected request that are read and discarded before closing.
 const LINGER_BYTES: usize = 64 << 20;
 
 #[derive(Debug)]
@@ -33,22 +33,22 @@ pub(super) struct Timed<S> {
     inner: S,
     connection: Arc<Connection>,
     config: ServerConfig,
-    /// The request that arrives or is in hand.
+    /// Tracks where the current request ends.
     framing: Framing,
-    /// Requests before it.
+    /// The number of earlier requests on this connection.
     number: u64,
-    /// What came behind it.
+    /// Bytes received after the end of the current request.
     ahead: BytesMut,
-    /// Nothing comes behind `ahead`.
+    /// Whether the client has closed its side, so that nothing follows `ahead`.
     is_ended: bool,
     silence: Deadline,
     unread: Deadline,
-    /// What is left of the answer to a head that hyper could not read.
+    /// The unsent part of the error response to headers that hyper could not parse.
     refusal: Option<Bytes>,
     linger: Option<Linger>,
 }
 
-/// A refused request that is read on for.
+/// The time and byte limits for discarding the rest of a rejected request.
 #[derive(Debug)]
 struct Linger {
     until: Pin<Box<Sleep>>,
@@ -72,7 +72,7 @@ impl<S> Timed<S> {
         }
     }
 
-    /// The deadline for the silence that goes on now; `None` while a request is in hand.
+    /// The read timeout that applies now, or `None` once the request's headers have arrived.
     fn allowed(&self) -> Option<Duration> {
         match (self.framing.is_head(), self.framing.is_begun()) {
             (false, _) => None,
@@ -82,7 +82,7 @@ impl<S> Timed<S> {
         }
     }
 
-    /// Begins the next request, if the answer to this one is delivered.
+    /// Starts the next request if the current response has been sent. Returns whether it did.
     fn turns_to_next(&mut self) -> bool {
         let ended = self.connection.ended();
         if ended == self.number {
@@ -94,7 +94,7 @@ impl<S> Timed<S> {
         true
     }
 
-    /// Gives hyper what of `buffer` belongs to the request, and keeps the rest.
+    /// Leaves the current request's bytes in `buffer` for hyper, and moves the rest to `ahead`.
     fn hand_over(&mut self, buffer: &mut ReadBuf<'_>, before: usize) {
         let was_begun = self.framing.is_begun();
         let came = buffer.filled_mut().get_mut(before..).unwrap_or_default();
@@ -110,7 +110,8 @@ impl<S> Timed<S> {
     }
 }
 
-/// One timer for the life of a connection: moving it ahead takes no lock, as a new one for each request would.
+/// A timer that is reused for the whole connection. Postponing a timer takes no lock, unlike creating one for each
+/// request.
 #[derive(Debug, Default)]
 struct Deadline {
     timer: Option<Pin<Box<Sleep>>>,
@@ -118,7 +119,7 @@ struct Deadline {
 }
 
 impl Deadline {
-    /// Sets it `allowed` ahead, unless it is set.
+    /// Starts the timer with the duration `allowed`, unless it is already running. Returns whether it has expired.
     fn expired(&mut self, allowed: Duration, context: &mut Context<'_>) -> bool {
         let timer = self
             .timer
@@ -135,10 +136,10 @@ fn timed_out(what: &str) -> io::Error {
 }
 
 impl<S: AsyncRead + Unpin> Timed<S> {
-    /// Reads what comes behind the request in hand, to see the peer's end.
+    /// Reads past the current request, to detect whether the client has disconnected.
     fn watch(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let watched = self.read_ahead(context);
-        // With nothing in hand the socket wakes us, and a second turn for each request is spared.
+        // If nothing is buffered, the socket wakes this task. Not registering then saves one wake-up per request.
         if !self.ahead.is_empty() {
             self.connection.reads(context.waker());
         }
@@ -150,7 +151,7 @@ impl<S: AsyncRead + Unpin> Timed<S> {
         let mut space = [MaybeUninit::uninit(); 4_096];
         while !self.is_ended {
             if self.ahead.len() >= AHEAD_MAX {
-                // Its end could not be seen any more, and work would be granted to nobody.
+                // A disconnect can no longer be detected, so a long poll could grant leases to a client that is gone.
                 return match waits {
                     true => Poll::Ready(Err(io::Error::other(
                         "closed the connection: the client sent too much data before it had the response to its previous request",
@@ -163,7 +164,8 @@ impl<S: AsyncRead + Unpin> Timed<S> {
             self.is_ended = more.filled().is_empty();
             self.ahead.extend_from_slice(more.filled());
         }
-        // Requests that it sent before its end are answered, unless that takes a while.
+        // The client has closed its side. Still respond to its pipelined requests, unless the current one is a long
+        // poll.
         match waits || self.ahead.is_empty() {
             true => Poll::Ready(Ok(())),
             false => Poll::Pending,
@@ -224,7 +226,7 @@ impl<S: AsyncWrite + Unpin> Timed<S> {
         Poll::Pending
     }
 
-    /// Hyper answers a head that it cannot read by itself, and without a body. The caller gets a problem like any other.
+    /// Replaces hyper's own response to unparsable headers, which has no body, with a normal JSON error.
     fn poll_refuse(&mut self, answer: &[u8], context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let is_lenient = self.framing.is_broken();
         let mut left = match self.refusal.take() {
@@ -246,7 +248,7 @@ impl<S: AsyncWrite + Unpin> Timed<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Whether no request was made of the head that hyper answers now.
+    /// Whether hyper is responding to headers that it could not parse into a request.
     fn is_unread(&self) -> bool {
         self.connection.begun() == self.number
     }
@@ -290,7 +292,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Timed<S> {
         let poll = Pin::new(&mut this.inner).poll_flush(context);
         if poll.is_ready() {
             this.connection.delivered();
-            // Hyper reads again only when it is woken, so the idle time begins here.
+            // Start the idle timer here, because hyper reads again only when it is woken.
             if this.framing.is_complete()
                 && this.turns_to_next()
                 && this.silence.expired(this.config.idle, context)
@@ -301,8 +303,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Timed<S> {
         this.written(poll, context)
     }
 
-    /// A refusal is lost when the socket closes while its request still arrives, because the system then resets the
-    /// connection. So the rest is read for a while.
+    /// Discards the rest of a rejected request for a while before closing. Closing with unread data would reset the
+    /// connection, and the client would lose the error response.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.linger.is_none() {

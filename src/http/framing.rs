@@ -1,20 +1,20 @@
-//! Where a request ends in the bytes of a connection.
+//! Finds where each HTTP/1.1 request ends in a connection's bytes, so that hyper gets one request at a time.
 //!
-//! Purpose: hyper is given one request at a time. What follows stays with us, so that the peer's end is seen behind it, and so
-//! that every head is looked at from its first byte: a line that ends in a bare line feed is one line to some proxies and two
-//! to hyper, which would let a caller hide a request in a header. Callers: `server::deadline`.
-//! Invariant: head and body end where hyper lets them end. Where both cannot agree (a broken chunk, a bad length), hyper
-//! refuses the request and closes, and nothing is held back any more.
+//! This lets the server detect a disconnect behind pipelined data, and check every request's headers for bare line
+//! feeds. Some proxies read such a line as one line and hyper as two, which would allow request smuggling.
+//!
+//! Invariant: headers and body end where hyper thinks they end. If the two could disagree, as with a broken chunk or an
+//! invalid length, all bytes go to hyper, which rejects the request and closes the connection.
 
 use punctual_base::width;
 
-/// Longest begin of a line that is looked at: the name of a header, and a length.
+/// Maximum number of bytes examined per line. This is enough for a header name and a length.
 const LINE_KEPT: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Framing {
     part: Part,
-    /// The line that arrives, cut to [`LINE_KEPT`] and without its end; of a head or of chunks.
+    /// The current header or chunk-size line, without its line ending, truncated to [`LINE_KEPT`] bytes.
     line: Vec<u8>,
     /// The last byte was a carriage return.
     is_returned: bool,
@@ -27,41 +27,41 @@ pub(super) struct Framing {
 enum Part {
     #[default]
     Head,
-    /// So many bytes of the body are to come.
+    /// Inside the body, with this many bytes left.
     Body(u64),
-    /// The line with the size of a chunk.
+    /// Inside the line that gives a chunk's size.
     Size,
-    /// So many bytes of a chunk, and the end of its line.
+    /// Inside a chunk, with this many bytes left, including its line ending.
     Chunk(u64),
     Trailers,
     Complete,
-    /// Hyper refuses it.
+    /// The request is malformed, and hyper will reject it.
     Broken,
 }
 
 impl Framing {
-    /// Whether the head has not ended yet.
+    /// Whether the headers are still incomplete.
     pub(super) fn is_head(&self) -> bool {
         self.part == Part::Head
     }
 
-    /// Whether all of the request is there.
+    /// Whether the whole request has arrived.
     pub(super) fn is_complete(&self) -> bool {
         self.part == Part::Complete
     }
 
-    /// Whether a line of the head ended in a bare line feed.
+    /// Whether the request has a bare line feed or an invalid chunk size.
     pub(super) fn is_broken(&self) -> bool {
         self.part == Part::Broken
     }
 
-    /// Whether something of a request arrived, and not all of it.
+    /// Whether a request has started to arrive.
     pub(super) fn is_begun(&self) -> bool {
         !matches!(self.part, Part::Head | Part::Complete) || self.has_lines || !self.line.is_empty()
     }
 
-    /// How many of `bytes`, which come next, belong to the request. A bare line feed in the head becomes a zero, which hyper
-    /// refuses.
+    /// Consumes the next `bytes`, and returns how many of them belong to the request. Replaces a bare line feed in the
+    /// headers with a zero byte, which hyper rejects.
     pub(super) fn take(&mut self, bytes: &mut [u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && self.part != Part::Complete {
@@ -88,7 +88,7 @@ impl Framing {
         };
     }
 
-    /// Takes what of `bytes` is inside a line, or one byte of its end. Answers how many.
+    /// Consumes text up to the next line ending, or one byte of that ending. Returns the number of bytes consumed.
     fn text(&mut self, bytes: &mut [u8]) -> usize {
         let was_returned = std::mem::take(&mut self.is_returned);
         match bytes {
@@ -115,7 +115,7 @@ impl Framing {
     fn line_ended(&mut self) {
         let line = std::mem::take(&mut self.line);
         self.part = match (self.part, line.is_empty()) {
-            // Some clients send an empty line behind a body.
+            // Skip the empty line that some clients send after the previous request's body.
             (Part::Head, true) if !self.has_lines => Part::Head,
             (Part::Head, true) => match (self.is_chunked, self.length) {
                 (true, _) => Part::Size,
@@ -129,7 +129,7 @@ impl Framing {
             }
             (Part::Size, _) => match size(&line) {
                 Some(0) => Part::Trailers,
-                // With the end of its line.
+                // Add two bytes for the chunk's CR LF.
                 Some(size) => Part::Chunk(size.saturating_add(2)),
                 None => Part::Broken,
             },
@@ -154,7 +154,7 @@ impl Framing {
     }
 }
 
-/// The size at the head of a chunk, before its extensions.
+/// Parses a chunk's size line, ignoring its extensions.
 fn size(line: &[u8]) -> Option<u64> {
     let digits = line.split(|b| matches!(b, b';' | b' ' | b'\t')).next()?;
     u64::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
@@ -164,7 +164,7 @@ fn size(line: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The requests in `bytes`, when they arrive `step` at a time.
+    /// Splits `bytes` into requests, feeding the parser `step` bytes at a time.
     fn split(bytes: &[u8], step: usize) -> Vec<String> {
         let mut found = vec![Vec::new()];
         let mut framing = Framing::default();

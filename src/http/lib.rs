@@ -1,9 +1,10 @@
-//! The HTTP server of a node: connections, TLS, timeouts and limits. It passes complete requests to the API.
+//! Implements a node's HTTP server: connections, TLS, timeouts and limits. It passes complete requests to the API.
 //!
 //! Invariants:
-//! 1. Every wait has a timeout: the first byte, the headers, the body, an idle connection, and a client that does not read.
-//! 2. Connections, requests in progress, waiting requests and buffered bytes have limits. At a limit, a client that keeps the
-//!    node waiting is disconnected; if there is none, the new request is told when to retry.
+//! 1. Every wait has a timeout: the first byte, the headers, the body, an idle connection, and a client that does not
+//!    read.
+//! 2. Connections, requests in progress, waiting requests and buffered bytes have limits. At a limit, a client that
+//!    keeps the node waiting is disconnected; if there is none, the new request is told when to retry.
 //! 3. When a client disconnects, the future of its request is dropped, even if it sent more data after the request.
 //! 4. A request counts as in progress only once all of it has arrived.
 
@@ -58,36 +59,37 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 use reading::Manner;
 
-/// What the system holds of an answer that its reader has not taken. More would hide for minutes whether a slow one reads.
+/// Size of the socket's send buffer. With a larger one, it could take minutes to see whether a slow client is still
+/// reading.
 const SEND_BUFFER: u32 = 256 * 1024;
-/// Longest head of a request.
+/// Maximum size of the request line and headers.
 const HEAD_BYTES: u32 = 64 * 1024;
-/// Places for calls that are answered in any case.
+/// Extra request slots for health checks and lease reports, used when the normal slots are full.
 const RESERVED: usize = 256;
-/// A list is held as rows and as text while it is made.
+/// Memory reserved for a list request, which holds its page both as rows and as JSON.
 const LIST_BYTES: usize = 3 * limits::PAGE_BYTES.longest();
 
-/// The first byte of a client that speaks TLS.
+/// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;
 
-/// Deadlines and bounds of a server.
+/// The server's timeouts and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerConfig {
-    /// Open connections. For one more, the one that was quiet for longest is closed.
+    /// Maximum number of open connections. A further connection replaces the one that has been idle for longest.
     pub connections_max: usize,
-    /// From accept to the first byte. A TLS handshake before it may take as long.
+    /// Timeout from accepting a connection to its first request byte. A TLS handshake gets the same time in addition.
     pub first_byte: Duration,
-    /// From the first byte of a request to the end of its head.
+    /// Timeout from the first byte of a request to the end of its headers.
     pub head: Duration,
-    /// For the first megabyte of a body, and for each that follows.
+    /// Timeout for each megabyte of a request body.
     pub body: Duration,
-    /// From the last byte of an answer to the next request.
+    /// Timeout from the end of a response to the next request.
     pub idle: Duration,
-    /// Without progress while an answer is written.
+    /// Timeout for a response whose sending makes no progress.
     pub write: Duration,
-    /// For the rest of a request that was refused, so that its caller gets to read why.
+    /// How long the rest of a rejected request is read and discarded, so that the client receives the error.
     pub linger: Duration,
-    /// For requests in hand after the stop.
+    /// How long requests in progress may take to finish during shutdown.
     pub drain: Duration,
 }
 
@@ -106,7 +108,7 @@ impl Default for ServerConfig {
     }
 }
 
-/// What the requests of a server share.
+/// The state that all connections of a server share.
 struct Shared {
     api: Arc<Api>,
     tls: Option<Arc<Tls>>,
@@ -115,13 +117,13 @@ struct Shared {
     in_flight: Arc<Pool>,
     waiting: Arc<Pool>,
     reserved: Arc<Pool>,
-    /// Connections with a request in progress, which cannot be closed to make room for others.
+    /// Counts connections with a request in progress, which cannot be closed for new connections.
     busy: Arc<Pool>,
     buffers: PerCaller,
 }
 
 impl Shared {
-    /// A place for a request that is there.
+    /// Takes a concurrency slot for a request that has completely arrived.
     fn place(&self, manner: Manner, share: Option<&Arc<str>>) -> Result<Slot, Error> {
         let places = match manner.waits {
             true => &self.waiting,
@@ -133,7 +135,7 @@ impl Shared {
         })
     }
 
-    /// Counts memory against a tenant's share, so that its large bodies and lists leave room for those of others.
+    /// Counts memory against a tenant's share, so that its large bodies and lists leave memory for other tenants.
     async fn buffer(
         &self,
         share: Option<&Arc<str>>,
@@ -149,12 +151,12 @@ impl Shared {
 /// Listens for clients.
 ///
 /// # Errors
-/// What the system says.
+/// The operating system's error if the address cannot be bound.
 pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     rt::listen(address, Some(SEND_BUFFER))
 }
 
-/// Serves until `stop` resolves, then finishes what is in hand and returns. With `tls` it speaks HTTPS only.
+/// Serves until `stop` resolves, then finishes the requests in progress and returns. With `tls`, it accepts only HTTPS.
 pub async fn serve(
     api: Arc<Api>,
     (listener, tls): (TcpListener, Option<Arc<Tls>>),
@@ -206,7 +208,8 @@ async fn accept(listener: &TcpListener) -> TcpStream {
         match listener.accept().await {
             Ok((stream, _)) => return stream,
             Err(error) => {
-                // Too many open files, or a connection that ended before it was accepted. The first may last: said once.
+                // Either there are too many open files, or the client has already left. The former may persist, so log
+                // it once.
                 if !std::mem::replace(&mut said, true) {
                     tracing::warn!(%error, "cannot accept connections; retrying");
                 }
@@ -216,17 +219,17 @@ async fn accept(listener: &TcpListener) -> TcpStream {
     }
 }
 
-/// A place for one more connection. When all are taken, others are closed for it.
+/// Takes a slot for a new connection. If there is none, closes idle connections to free one.
 async fn place(connections: &Connections, places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     loop {
         if let Ok(place) = Arc::clone(places).try_acquire_owned() {
             return Some(place);
         }
         connections.close_quietest();
-        // The node may owe all of them an answer just now.
+        // Retry after a timeout, because every connection may have a request in progress.
         let freed = Arc::clone(places).acquire_owned();
         if let Ok(place) = tokio::time::timeout(Duration::from_millis(50), freed).await {
-            // Closed never: the semaphore lives as long as the server.
+            // This never fails, because the semaphore is never closed.
             return place.ok();
         }
     }
@@ -247,7 +250,7 @@ fn connection(
         let serving = async {
             match &shared.tls {
                 None => requests(&shared, stream, &opened, watcher).await,
-                // Its state is many times that of a plain one, and would lie in each task.
+                // Boxed, because the TLS future is much larger and would otherwise enlarge every connection's task.
                 Some(tls) => Box::pin(secured(&shared, tls, stream, &opened, watcher)).await,
             }
         };
@@ -259,7 +262,7 @@ fn connection(
     }
 }
 
-/// A connection that begins with a TLS handshake.
+/// Performs the TLS handshake, then serves the connection with HTTP/1.1 or HTTP/2.
 async fn secured(
     shared: &Arc<Shared>,
     tls: &Tls,
@@ -270,7 +273,7 @@ async fn secured(
     let shaking = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first.first() != Some(&HANDSHAKE) {
-            // Read first: a socket that closes with unread bytes takes the answer back.
+            // Read the request first. Closing with unread bytes would reset the connection and lose the response.
             let _its_head = stream.read(&mut vec![0; 16_384]).await?;
             stream.write_all(&reading::not_secured()).await?;
             stream.shutdown().await?;
@@ -291,13 +294,13 @@ async fn secured(
     }
 }
 
-/// A connection of HTTP/1.1: one request after the other.
+/// Serves an HTTP/1.1 connection, one request at a time.
 async fn requests<S>(shared: &Arc<Shared>, stream: S, opened: &Arc<Connection>, watcher: Watcher)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let io = TokioIo::new(Timed::new(stream, Arc::clone(opened), shared.config));
-    // Calls are told apart by the table of `routes`. A router of axum in front of it would box and clone for each of them.
+    // The API does its own routing. An axum router here would add a box and a clone to every request.
     let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
         respond(
             Arc::clone(shared),
@@ -306,7 +309,7 @@ where
         )
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    // The deadline is that of `Timed`, which tells an idle connection from a slow head.
+    // Disable hyper's timeout in favour of `TimeoutStream`, which distinguishes idle connections from slow headers.
     builder
         .header_read_timeout(None)
         .max_buf_size(punctual_base::width::to_usize(HEAD_BYTES.into()));
@@ -339,7 +342,7 @@ async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply 
             shared.api.metrics.refused(error.code);
             let reply = Reply::problem(&error, &id).with("x-request-id", id);
             match error.code {
-                // Whoever passed it on may see its end elsewhere.
+                // Close the connection, because a proxy may disagree about where a malformed request ends.
                 Code::MalformedRequest | Code::NotImplemented => reply.with("connection", "close"),
                 _ => reply,
             }
@@ -347,7 +350,8 @@ async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply 
     }
 }
 
-/// A body that is made while it is sent. `lasts` is its exchange and what belongs to it: the node still owes its caller the answer.
+/// Builds a streamed body. It keeps the guards in `lasts` alive, so that the request counts as in progress until the
+/// body ends.
 fn in_pieces(pieces: &Pieces, lasts: impl Send + 'static) -> Body {
     let Some(mut source) = pieces.take() else {
         return Body::empty();
@@ -382,7 +386,7 @@ async fn answer(
         false => Work::Answers,
     });
     let _place = shared.place(manner, share)?;
-    // Requests over HTTP/2 share a connection.
+    // HTTP/2 requests are not counted, because they share a connection.
     let _connection = shared
         .busy
         .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
@@ -404,14 +408,14 @@ async fn answer(
     tokio::select! {
         biased;
         reply = answered => Ok(reply),
-        // A grant that was under way is undone: its lease spends no attempt.
+        // Dropping the request undoes any grant in progress, without using an attempt.
         () = shared.api.stop_begun() => {
             Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
         }
     }
 }
 
-/// The headers that most responses have need no parsing and no allocation.
+/// Converts a header name, without parsing or allocating for the most common ones.
 fn header_name(name: &str) -> Result<HeaderName, header::InvalidHeaderName> {
     Ok(match name {
         "x-request-id" => const { HeaderName::from_static("x-request-id") },

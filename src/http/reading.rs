@@ -1,4 +1,5 @@
-//! From a hyper request to a [`Request`]: checked, bounded, read whole.
+//! Converts a hyper request into a [`Request`]: checks its headers, and reads its whole body within size and time
+//! limits.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -22,12 +23,12 @@ use punctual_validate::problem::{Code, Error, LimitMet};
 use punctual_validate::query::parse_query;
 use punctual_wire::limits;
 
-/// Bodies up to this length never wait for room, so that claims and renewals go on beside large uploads.
+/// Bodies up to this size never wait for buffer space, so that large uploads do not block claims and renewals.
 pub(super) const SMALL_BODY: usize = 64 * 1024;
-/// So many bytes earn a body more time.
+/// The body timeout restarts each time that this many bytes have arrived.
 const PACE: usize = 1 << 20;
 
-/// The caller's own id of the request when it is usable, else a new one.
+/// The client's `X-Request-Id` if it is valid, or else a random id.
 pub(super) fn request_id(api: &Api, head: &Parts) -> String {
     let given = single(head, "x-request-id").ok().flatten();
     let usable =
@@ -41,20 +42,20 @@ pub(super) fn request_id(api: &Api, head: &Parts) -> String {
     }
 }
 
-/// What the server has to know of a call before it has read it whole.
+/// The properties of a request that decide which limits apply. They are known before the body is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Manner {
-    /// It may wait, by the same row and the same decoded query as when it is answered.
+    /// Whether the request may long-poll. This is derived from the same route and decoded query that the API uses.
     pub(super) waits: bool,
-    /// It wants the node to have applied this before.
+    /// The log index that the node must have applied before it responds.
     pub(super) min_index: Option<u64>,
-    /// It has places of its own: who asks whether the node lives, or holds work, is answered in any case.
+    /// Whether the request may use the slots reserved for health checks and lease reports.
     pub(super) is_vital: bool,
-    /// Its answer is a page, which takes room while it is made.
+    /// Whether the response is a list or a web page, which needs buffer space while it is built.
     pub(super) lists: bool,
 }
 
-/// The manner of a call. What cannot be read is refused later.
+/// Classifies a request by its route and query. An invalid query is ignored here and rejected later.
 pub(super) fn manner(api: &Api, head: &Parts, route: Option<&Route>) -> Manner {
     if api.pages_at(head.uri.path()).is_some() {
         return Manner {
@@ -75,9 +76,9 @@ pub(super) fn manner(api: &Api, head: &Parts, route: Option<&Route>) -> Manner {
     }
 }
 
-/// The value of a header that may be there once. Whoever sends it twice, or unreadable, may mean another than we would take.
+/// The value of a header that may occur only once. A repeated or non-ASCII header is rejected as ambiguous.
 fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
-    // A walk over a handful of headers is cheaper than parsing and hashing the name.
+    // Scanning a handful of headers is cheaper than parsing and hashing the name.
     let named = head.headers.iter().filter(|(it, _)| it.as_str() == name);
     let mut values = named.map(|(_, value)| value);
     let refuse = |why: &str| Error::new(Code::MalformedRequest, format!("the header {name} {why}"));
@@ -91,10 +92,11 @@ fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
     }
 }
 
-/// Who asks, as far as the head proves it. The token itself goes no further. Much is refused before the body is read.
+/// Checks the headers before the body is read, and returns the caller's credential. Only the token's hash is passed on.
 ///
 /// # Errors
-/// `auth_not_configured`, `unauthenticated`, `origin_refused`, `malformed_request`, `not_implemented`, `unsupported_media_type`, `body_too_large`.
+/// `auth_not_configured`, `unauthenticated`, `origin_refused`, `malformed_request`, `not_implemented`,
+/// `unsupported_media_type`, `body_too_large`.
 pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Credential, Error> {
     match single(head, "transfer-encoding")? {
         None => {}
@@ -119,8 +121,8 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
     }
 }
 
-/// Keeps web pages of others away. Without authentication every request has to say a name of this node: a page may point a
-/// name of its own at any address, and is then of the same origin as what answers there.
+/// Rejects requests from other sites' web pages. The `Host` must also be a name of this node. Otherwise a site could
+/// use DNS rebinding to appear as the same origin, and control a node that has no authentication.
 fn check_caller(api: &Api, head: &Parts) -> Result<(), Error> {
     let malformed = |detail: &str| Error::new(Code::MalformedRequest, detail);
     let of_target = head.uri.authority().map(|authority| authority.as_str());
@@ -151,7 +153,8 @@ fn check_caller(api: &Api, head: &Parts) -> Result<(), Error> {
             return Err(Error::new(Code::OriginRefused, detail));
         }
     }
-    // Browsers send no Origin with an image or a form that reads. A person may follow a link to the API page.
+    // Browsers send no `Origin` for images and `GET` forms, so also check `Sec-Fetch-Site`. Following a link is
+    // allowed.
     let is_visit = head.method == "GET"
         && single(head, "sec-fetch-mode")? == Some("navigate")
         && single(head, "sec-fetch-dest")? == Some("document");
@@ -165,7 +168,7 @@ fn check_caller(api: &Api, head: &Parts) -> Result<(), Error> {
     }
 }
 
-/// The name or address in `host`, without its port. `None` when it is neither.
+/// The name or IP address in `host`, without the port. Returns `None` if `host` is malformed.
 fn host_name(host: &str) -> Option<&str> {
     let (name, port) = match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, port)) => {
@@ -182,7 +185,7 @@ fn host_name(host: &str) -> Option<&str> {
     (is_port && !name.is_empty() && name.bytes().all(is_plain)).then_some(name)
 }
 
-/// Whether a page under this name can only be one of this node: nobody else's page comes from an IP address.
+/// Whether `name` is a name of this node. Any IP address is accepted, because DNS rebinding needs a host name.
 fn is_known_host(config: &ApiConfig, name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     name.eq_ignore_ascii_case("localhost")
@@ -215,7 +218,7 @@ pub(super) fn length(body: &Body) -> usize {
     declared.map_or(PACE, punctual_base::width::to_usize)
 }
 
-/// Reads the body. `patience`: for its first megabyte, and for each that follows.
+/// Reads the body. `patience` is the timeout for each megabyte.
 ///
 /// # Errors
 /// `request_timeout`, `body_too_large`, `malformed_request`, `too_many_requests`.
@@ -224,7 +227,7 @@ pub(super) async fn body(
     body: &mut Body,
     patience: Duration,
 ) -> Result<Bytes, Error> {
-    // Copied together as it comes: small pieces would each keep a whole buffer of the connection.
+    // Copy the frames into one buffer, because each small frame would keep a whole read buffer alive.
     let mut all = BytesMut::new();
     let mut fresh = 0;
     let mut until = Instant::now() + patience;
@@ -261,7 +264,7 @@ pub(super) async fn body(
     }
 }
 
-/// A request that is read whole.
+/// Builds the API's request from the headers and the complete body.
 ///
 /// # Errors
 /// `invalid_parameter` for a header that is not text.
@@ -292,7 +295,7 @@ pub(super) fn request(
     })
 }
 
-/// The whole answer to a head that hyper refuses with `answer`, which has no body.
+/// The raw HTTP error for headers that hyper rejected. It replaces `answer`, hyper's own response without a body.
 pub(super) fn unread_head(answer: &[u8], has_bare_feed: bool) -> Bytes {
     let is = |status: &[u8]| answer.get(9..12) == Some(status);
     let error = if is(b"431") || is(b"414") {
@@ -308,13 +311,13 @@ pub(super) fn unread_head(answer: &[u8], has_bare_feed: bool) -> Bytes {
     whole(&error)
 }
 
-/// The answer to HTTP where HTTPS is spoken.
+/// The raw HTTP error for a plain HTTP request to an HTTPS port.
 pub(super) fn not_secured() -> Bytes {
     let detail = "this node accepts only HTTPS; write https:// instead of http://";
     whole(&Error::new(Code::MalformedRequest, detail))
 }
 
-/// A problem as it goes over a connection that ends with it.
+/// Formats an error as a raw HTTP/1.1 response that closes the connection.
 fn whole(error: &Error) -> Bytes {
     let reply = Reply::problem(error, "");
     let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::BAD_REQUEST);

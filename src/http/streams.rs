@@ -1,10 +1,10 @@
-//! HTTP/2: many requests on one connection.
+//! Serves HTTP/2 connections, with the same limits and timeouts as HTTP/1.1. Clients select HTTP/2 in the TLS
+//! handshake.
 //!
-//! Purpose: the promises of `server` for streams. Callers: `server`, when a client has chosen HTTP/2 in the TLS handshake.
 //! Invariants:
-//! 1. A stream has its own exchange and gives way by itself, so an answer that nobody reads costs the others nothing.
-//! 2. A connection on which nothing moves, and for none of whose streams the node works, is closed after the same silences as one
-//!    of HTTP/1.1; a peer that does not answer pings, earlier.
+//! 1. Each stream is tracked and aborted separately, so an unread response does not affect other streams.
+//! 2. A connection with no traffic and no request in progress is closed after the same timeouts as in HTTP/1.1. It is
+//!    closed earlier if the client ignores pings.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ use punctual_api::reply::Reply;
 use punctual_base::rt::Runtime;
 use punctual_validate::problem::{Code, Error};
 
-/// Requests in hand on one connection; a client waits with more.
+/// Maximum number of concurrent requests on one connection. Clients queue any further requests.
 const STREAMS_MAX: u32 = 128;
-/// Bytes that a client may send before they are read, on a stream and on all of a connection.
+/// Flow control windows: the unread bytes that a client may send per stream, and per connection.
 const STREAM_WINDOW: u32 = 64 * 1024;
 const CONNECTION_WINDOW: u32 = 256 * 1024;
 
-/// Hyper's tasks, one a stream.
+/// Runs hyper's per-stream tasks on the node's runtime.
 #[derive(Clone)]
 struct Tasks(Arc<dyn Runtime>);
 
@@ -79,7 +79,7 @@ pub(super) async fn serve<S>(
     }
 }
 
-/// Resolves when nothing has moved on a connection for as long as it may.
+/// Resolves when a connection has been idle for longer than its timeout.
 async fn silence(carrier: &Connection, config: &ServerConfig) {
     loop {
         let allowed = match carrier.begun() {
@@ -109,7 +109,7 @@ async fn respond(
         }
         reply = reply(&shared, &exchange, request) => reply,
     };
-    // A word to the other end of a connection of HTTP/1.1.
+    // The `Connection` header is valid only in HTTP/1.1.
     reply.headers.retain(|(name, _)| name != "connection");
     if let Some(pieces) = reply.pieces.take() {
         return to_response(reply, in_pieces(&pieces, (exchange, stream)));

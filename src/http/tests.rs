@@ -1,4 +1,4 @@
-//! Real connections over loopback.
+//! Tests the HTTP server with real connections over loopback.
 
 mod allocations;
 mod hostile;
@@ -129,7 +129,7 @@ async fn who_sends_no_good_token_is_denied_before_the_body_is_read() {
     let node = Node::with_login(Login::Required);
     let token = node.first_token().await;
     let running = running(&node, ServerConfig::default()).await;
-    // A body is announced, and never sent.
+    // Each request declares a body, but never sends it.
     for header in [
         "",
         "Authorization: Basic eDp5\r\n",
@@ -233,7 +233,7 @@ async fn over_the_bound_of_requests_in_hand_callers_are_told_when_to_come_back()
         answer.contains("retry-after: 1") && answer.contains("too_many_requests"),
         "{answer}"
     );
-    // Calls that do not wait have slots of their own, and hanging up frees the others.
+    // Ordinary requests have separate slots from long polls, and disconnecting frees a long poll's slot.
     assert!(
         raw(&running, &get("/healthz", ""))
             .await

@@ -1,11 +1,10 @@
-//! TLS: the certificate that this node shows to clients, or to the other nodes.
+//! Loads the TLS certificate that this node presents to clients or to other nodes, and reloads it when its files
+//! change. Clients can use TLS 1.2 and 1.3.
 //!
-//! Purpose: read certificate and key, speak TLS 1.2 and 1.3 by them, and go on with new ones when the files change. Callers:
-//! `node` opens it, `server` accepts by it, and `raft::net` through `peers`.
 //! Invariants:
-//! 1. What cannot be read, or does not belong together, never replaces a certificate that works.
-//! 2. A new certificate holds for new connections; those that are open go on.
-//! 3. Nobody learns from their clients that it ran out: the log and the metrics say so two weeks before.
+//! 1. Unreadable or mismatched files never replace a working certificate.
+//! 2. A new certificate applies to new connections. Open connections continue.
+//! 3. The log and the metrics warn two weeks before a certificate expires.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,13 +27,13 @@ use punctual_base::time::{Millis, Timestamp};
 mod expiry;
 mod peers;
 
-/// How often the files are looked at.
+/// How often the certificate files are checked for changes.
 const LOOK: Duration = Duration::from_secs(10);
-/// From this long before its end on, a certificate is warned of, in the log and by `config check`.
+/// The log and `config check` warn about a certificate that expires within this time.
 const LATE: Millis = Millis::days(14);
-/// Pause between two lines of the log about that.
+/// The interval between expiry warnings in the log.
 const REMIND: Millis = Millis::days(1);
-/// The name of HTTP/2 in a handshake.
+/// The ALPN protocol name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
 #[allow(deprecated, reason = "ARCHITECTURE.md says why it is this one")]
@@ -42,18 +41,18 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Where the certificate and its key are, in PEM.
+/// The paths of the PEM files for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, and behind it those between it and the authority that clients trust.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// Between nodes: the authorities, one of which must have signed the certificate of the other side.
+    /// For TLS between nodes: the certificate authorities, one of which must have signed the peer's certificate.
     pub authority: Option<PathBuf>,
 }
 
-/// The text of the files. Has no `Debug`, because of the key.
+/// The contents of the PEM files. It does not implement `Debug`, so that the key cannot be logged.
 #[derive(PartialEq, Eq)]
 struct Texts {
     certificate: Vec<u8>,
@@ -122,10 +121,10 @@ fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
     Ok(config)
 }
 
-/// What new connections get.
+/// The TLS configuration that new connections use.
 struct Loaded {
     acceptor: TlsAcceptor,
-    /// Only between nodes.
+    /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,
     ends_at: Option<Timestamp>,
 }
@@ -133,17 +132,17 @@ struct Loaded {
 pub struct Tls {
     files: CertificateFiles,
     loaded: RwLock<Loaded>,
-    /// What the files held when they were looked at last.
+    /// The contents of the files at the last check.
     seen: Mutex<Result<Texts, String>>,
-    /// When the log was last told that the certificate runs out.
+    /// When the last expiry warning was logged.
     reminded: Mutex<Option<Timestamp>>,
 }
 
 impl Tls {
-    /// Reads the files for the first time.
+    /// Loads the certificate files.
     ///
     /// # Errors
-    /// What is wrong with them, in words.
+    /// A message that describes the problem with the files.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
         let texts = files.read()?;
         Ok(Self {
@@ -154,13 +153,13 @@ impl Tls {
         })
     }
 
-    /// When the first of the certificates that are shown runs out.
+    /// The earliest expiry time in the certificate chain.
     #[must_use]
     pub fn ends_at(&self) -> Option<Timestamp> {
         self.loaded.read().ends_at
     }
 
-    /// Says that the certificate runs out, if that is soon.
+    /// Returns a warning if the certificate has expired or expires soon.
     #[must_use]
     pub fn warning(&self, now: Timestamp) -> Option<String> {
         let end = self.ends_at().filter(|end| *end < now.plus(LATE))?;
@@ -174,7 +173,7 @@ impl Tls {
         ))
     }
 
-    /// Reminds whoever reads the log once a day.
+    /// Logs the expiry warning, at most once a day.
     fn remind(&self, now: Timestamp) {
         let mut reminded = self.reminded.lock();
         if reminded.is_some_and(|at| now < at.plus(REMIND)) {
@@ -186,7 +185,7 @@ impl Tls {
         }
     }
 
-    /// Shows what the files hold, whenever that changes. Never returns.
+    /// Reloads the certificate whenever its files change. Never returns.
     pub async fn follow(self: Arc<Self>, runtime: Arc<dyn Runtime>) {
         loop {
             self.remind(runtime.clock().wall());
@@ -196,7 +195,7 @@ impl Tls {
         }
     }
 
-    /// Reads the files again. Says once what is wrong with them, however long it stays so.
+    /// Reloads the files if they have changed. A problem is logged only once per change.
     pub fn look(&self) {
         let now = self.files.read();
         let mut seen = self.seen.lock();
@@ -219,7 +218,7 @@ impl Tls {
         }
     }
 
-    /// Shakes hands with a client. Whether it chose HTTP/2.
+    /// Performs the TLS handshake with a client. Also returns whether the client chose HTTP/2.
     pub(crate) async fn accept<S>(&self, stream: S) -> io::Result<(TlsStream<S>, bool)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -239,7 +238,7 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// Files with a certificate of their own.
+    /// Certificate and key files in a temporary directory.
     pub(crate) struct Made {
         pub(crate) files: CertificateFiles,
         _dir: tempfile::TempDir,
@@ -256,12 +255,13 @@ pub(crate) mod testing {
             Self { files, _dir: dir }
         }
 
-        /// Writes a new certificate for `localhost`, and answers who trusts it alone.
+        /// Writes a new self-signed certificate for `localhost`, and returns a trust store that contains only that
+        /// certificate.
         pub(crate) fn renew(&self) -> RootCertStore {
             self.renew_until(2100)
         }
 
-        /// The same, until the 15th of February of a year.
+        /// Like `renew`, with a certificate that expires on 15 February of `year`.
         pub(crate) fn renew_until(&self, year: i32) -> RootCertStore {
             let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
             params.not_after = rcgen::date_time_ymd(year, 2, 15);
@@ -275,7 +275,7 @@ pub(crate) mod testing {
         }
     }
 
-    /// Shakes hands with `localhost` as a client that speaks `version` and names `protocols`.
+    /// Performs a client handshake with `localhost`, using the TLS `version` and the ALPN `protocols`.
     pub(crate) async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
         stream: S,
         trust: &RootCertStore,
@@ -359,7 +359,7 @@ mod tests {
         assert!(is_trusted(&tls, &old).await && !is_trusted(&tls, &new).await);
         tls.look();
         assert!(is_trusted(&tls, &new).await && !is_trusted(&tls, &old).await);
-        // Another key than that of the certificate, as when only one of the two files is there yet.
+        // Use a key that does not match the certificate, as when only one file has been replaced so far.
         let fitting = std::fs::read(&made.files.key).unwrap();
         let certificate = std::fs::read(&made.files.certificate).unwrap();
         made.renew();

@@ -1,4 +1,4 @@
-//! Who gives way when there is no room.
+//! Tests which connections are closed at the memory and connection limits.
 
 use super::*;
 

@@ -1,10 +1,11 @@
-//! Limits on the heap allocations of the most frequent requests, from the socket through the state machine and back.
+//! Tests the number of heap allocations of the most frequent requests, from the socket through the state machine and
+//! back.
 
 use super::*;
 
 const REQUESTS: u64 = 100;
 
-/// The mean for one request. The counter sees only this thread, which runs the whole node.
+/// The mean number of allocations per request. The counter sees only this thread, which runs the whole node.
 fn allocations(runtime: &tokio::runtime::Runtime, server: &Running, path: &str, body: &str) -> u64 {
     let length = body.len();
     let post = format!(
@@ -42,6 +43,7 @@ fn submitting_and_claiming_stay_within_their_allocations() {
         ),
     ]
     .map(|(path, body)| allocations(&runtime, &server, path, body));
-    // The counts include a log entry for each request. The limits leave a tenth for background tasks and other profiles.
+    // The counts include one log entry per request. The limits have a 10 % margin for background tasks and other build
+    // profiles.
     assert!(counts[0] <= 172 && counts[1] <= 144, "{counts:?}");
 }

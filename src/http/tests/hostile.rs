@@ -1,4 +1,4 @@
-//! Callers that are slow, silent, gone, or mean harm.
+//! Tests the server with slow, silent, disconnected and malicious clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,7 +17,7 @@ async fn connect(running: &Running, sends: &str) -> TcpStream {
     stream
 }
 
-/// Asks until the answer begins with `status`.
+/// Repeats a request until its response begins with `status`.
 async fn until(running: &Running, request: &str, status: &str) {
     let asking = async { while !raw(running, request).await.starts_with(status) {} };
     let result = tokio::time::timeout(Duration::from_secs(5), asking).await;
@@ -119,7 +119,7 @@ async fn a_refusal_arrives_although_the_body_is_still_on_its_way() {
         "POST {EXECUTIONS} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n"
     );
     let mut stream = connect(&running, &head).await;
-    // As many clients do: nothing is read before all is sent.
+    // Like many clients, send the whole request before reading anything.
     stream.write_all(&vec![b' '; length]).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();

@@ -1,4 +1,4 @@
-//! HTTPS, over HTTP/1.1 and HTTP/2.
+//! Tests HTTPS with HTTP/1.1 and HTTP/2.
 
 use axum::body::Body;
 use axum::http::Request;
@@ -77,7 +77,7 @@ async fn many_requests_go_over_one_connection_of_http2() {
     let executions = "/v1/tenants/default/executions";
     let work = r#"{"execution_id":"e","kind":"a"}"#;
     assert_eq!(ask(&sender, "POST", executions, work).await.0, 201);
-    // One that waits holds none of the others up, however long their answers are.
+    // A long poll does not block the connection's other requests, even those with large responses.
     let wait = format!("{executions}/e?wait_ms=60000");
     let mut waiting = Box::pin(ask(&sender, "GET", &wait, ""));
     assert!(futures::poll!(waiting.as_mut()).is_pending());

@@ -28,7 +28,7 @@ mod tests {
             let Instant(wanted) = wanted.parse().unwrap();
             assert_eq!(ends_at(made.der()), Some(wanted));
             for end in 0..made.der().len() {
-                // Half a certificate is no reason to panic.
+                // A truncated certificate must not cause a panic.
                 let _ = ends_at(&made.der()[..end]);
             }
         }

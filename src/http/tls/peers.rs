@@ -1,9 +1,9 @@
-//! Mutual TLS between nodes.
+//! Sets up mutual TLS between nodes.
 //!
-//! Callers: [`super`] when it reads the files; `raft::net` for each connection.
 //! Invariants:
-//! 1. Both sides show a certificate of an authority in the file, and that of the listener names the host that was called.
-//! 2. No session is resumed: each connection is judged by the authorities and the date of its moment.
+//! 1. Both sides present a certificate signed by a configured authority. The server's certificate must name the host
+//!    that the client connected to.
+//! 2. Sessions are never resumed, so each connection is checked against the current authorities and date.
 
 use std::error::Error;
 use std::io;
@@ -21,7 +21,7 @@ use super::{Tls, expiry, provider};
 use punctual_base::time::Timestamp;
 use punctual_raft::net::{PeerTls, Stream, stream_of};
 
-/// Both sides of a node. Refuses a certificate that the node would not take from another one.
+/// Builds a node's server and client configurations. Rejects a certificate that this node would not accept from a peer.
 pub(super) fn mutual(
     certified: CertifiedKey,
     authorities: Vec<CertificateDer<'static>>,
@@ -38,7 +38,7 @@ pub(super) fn mutual(
         .iter()
         .filter_map(|part| expiry::ends_at(part));
     if let (Some((own, between)), Some(end)) = (certified.cert.split_first(), ends.min()) {
-        // As of its last second: the files are judged here, not the clock.
+        // Verify at the certificate's last valid second, so that the result does not depend on the clock.
         let at = UnixTime::since_unix_epoch(end.since(Timestamp::EPOCH).to_duration());
         callers.verify_client_cert(own, between, at)?;
     }
@@ -173,7 +173,7 @@ mod tests {
         issue(&mut made, &usual(), &old, &[&old]);
         let own = Tls::open(made.files.clone()).unwrap();
         let steps: [(_, &[_], _); 4] = [
-            // Out of order, so it is not taken.
+            // This step trusts only the new authority too early, so the files are rejected.
             (&old, &[&new], [true, false]),
             (&old, &[&old, &new], [true, true]),
             (&new, &[&old, &new], [true, true]),
