@@ -1,7 +1,7 @@
-//! The account of a file: readers say what becomes of which lines.
+//! Tracks whether each line of an imported file was accepted, rejected or ignored, and collects the resulting
+//! schedules.
 //!
-//! Callers: the readers of `import`. Invariant: a line that says something and of which no reader has spoken is refused, so a
-//! reader's mistake cannot lose it.
+//! Invariant: a line with content that no parser has classified is rejected, so a parser bug cannot silently lose it.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -11,20 +11,20 @@ use serde_json::json;
 use super::{Context, Entry, Fate, Format, LeftOut, Objection, Reading};
 use punctual_crontab::{ORIGIN_LABEL, Refusal, SOURCE_LABEL, schedule_id};
 
-/// Numbers of lines, from 1.
+/// A range of line numbers, counted from 1.
 pub(super) type Lines = RangeInclusive<usize>;
 
-/// What a reader makes of one timer, CronJob or schedule.
+/// The result of parsing one systemd timer, CronJob or EventBridge schedule, before final validation.
 #[derive(Default)]
 pub(super) struct Draft {
-    /// The readable half of its schedules' names.
+    /// The source object's name, which becomes the readable part of its schedule ids.
     pub(super) name: String,
-    /// What tells it from others of that name in the origin, such as a namespace.
+    /// Distinguishes objects with the same name and origin. A Kubernetes namespace is an example.
     pub(super) scope: String,
-    /// Without name, queue and labels.
+    /// The parsed schedules, still without id, queue and labels.
     pub(super) entries: Vec<Entry>,
     pub(super) left_out: Vec<LeftOut>,
-    /// One is enough to refuse it; all are told.
+    /// The errors found. Any error rejects the whole object, and all are reported.
     pub(super) objections: Vec<Objection>,
 }
 
@@ -38,7 +38,7 @@ impl Draft {
         });
     }
 
-    /// Notes an objection and goes on, so that one dry run shows them all.
+    /// Records an error and continues, so that one dry run shows all errors.
     pub(super) fn keep<T>(&mut self, result: Result<T, Objection>) -> Option<T> {
         result
             .map_err(|objection| self.objections.push(objection))
@@ -95,13 +95,13 @@ impl<'a> Account<'a> {
     }
 
     fn object(&mut self, (line, reason): Objection) {
-        // A parser may stumble behind the last line.
+        // A parser may report an error after the last line.
         let line = line.min(self.lines.len()).max(1);
         let text = self.lines.get(line - 1).map_or("", |(text, _)| text);
         self.reading.refusals.push(Refusal::new(line, text, reason));
     }
 
-    /// Takes or refuses what stands in these lines.
+    /// Accepts or rejects the object that was parsed from `lines`.
     pub(super) fn settle(&mut self, lines: Lines, mut draft: Draft) {
         if draft.objections.is_empty() {
             self.complete(&lines, &mut draft);
@@ -180,7 +180,7 @@ impl<'a> Account<'a> {
             let fate = match fate {
                 Some(Fate::Taken) if said.trim().is_empty() => Fate::Ignored,
                 Some(fate) => fate,
-                // What stands between documents, and between the items of a list.
+                // Ignore the punctuation between documents and between list items.
                 None if said.chars().all(|c| " \t-.,[]{}".contains(c)) => Fate::Ignored,
                 None => {
                     let reason = "is not part of any object in the file; remove it".to_owned();

@@ -1,6 +1,7 @@
-//! Schedules of EventBridge Scheduler: the rule and the policies become a schedule, the target its payload.
+//! Imports AWS EventBridge Scheduler schedules. The expression and policies become a schedule, and the target becomes
+//! its payload.
 //!
-//! Callers: `import`, through `tree`. Invariant: what is over there does not run once more here.
+//! Invariant: a schedule that has already ended in EventBridge does not run again in Punctual.
 
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use punctual_base::time::Timestamp;
 use punctual_wire::Instant;
 
 const KIND: &str = "eventbridge-target";
-/// The bounds of a retry policy there, which are its defaults too.
+/// The maximum values of EventBridge's retry policy, which are also its defaults.
 const RETRIES_MAX: u64 = 185;
 const AGE_MAX: u64 = 86_400;
 
@@ -30,7 +31,7 @@ pub(super) fn object(node: &Node, account: &mut Account<'_>) {
 
 fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), Objection> {
     draft.name = node.need("Name")?.text()?.to_owned();
-    // An ARN tells accounts and regions apart too.
+    // Prefer the ARN, because it also distinguishes accounts and regions.
     draft.scope = node
         .get("Arn")
         .or(node.get("GroupName"))
@@ -57,7 +58,7 @@ fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), 
     Ok(())
 }
 
-/// Writes the rule, and returns when it ends.
+/// Sets the schedule's rule, and returns its end time, if any.
 fn rule(
     node: &Node,
     context: Context<'_>,
@@ -75,7 +76,7 @@ fn rule(
         .strip_suffix(')')
         .and_then(|t| t.split_once('('));
     let mut rule = match parts.map(|(word, inner)| (word.trim_end(), inner)) {
-        // The calendar would take an alias, a zone and `H` too.
+        // Reject aliases, time zones and `H`, which Punctual would accept but EventBridge does not.
         Some(("cron", cron))
             if !cron
                 .to_ascii_uppercase()
@@ -129,7 +130,7 @@ fn rule(
     Ok(end.map(|end| end.0))
 }
 
-/// An expression that the calendar reads as EventBridge reads `cron`.
+/// Rewrites an EventBridge cron expression so that it fires at the same times in Punctual.
 fn expression_in(zone: &str, cron: &str) -> String {
     const BOUNDS: [Bounds; 5] = [(0, 59), (0, 23), (1, 31), (1, 12), (1, 7)];
     let fields = cron.split_whitespace().enumerate().map(|(place, text)| {
@@ -137,7 +138,8 @@ fn expression_in(zone: &str, cron: &str) -> String {
             return text.to_owned();
         };
         let items = text.split(',').map(|item| match item.strip_prefix('*') {
-            // With `*` as minute or hour, a rule fires in both passes of a repeated hour. EventBridge fires in the first.
+            // With `*` as minute or hour, a rule fires twice in the hour that a clock change repeats. EventBridge fires
+            // only the first time.
             Some(step) if place < 2 && zone != "UTC" => format!("{min}-{max}{step}"),
             _ => unwrapped(item, (min, max)).unwrap_or_else(|| item.to_owned()),
         });
@@ -146,7 +148,7 @@ fn expression_in(zone: &str, cron: &str) -> String {
     fields.collect::<Vec<_>>().join(" ")
 }
 
-/// A range that runs past the end of its field, such as the hours `20-2`, as ranges that do not.
+/// Splits a range that wraps around, such as the hours `20-2`, into ordinary ranges.
 fn unwrapped(item: &str, (min, max): Bounds) -> Option<String> {
     let (range, step) = item.split_once('/').unwrap_or((item, "1"));
     let (first, last) = range.split_once('-')?;
@@ -175,7 +177,7 @@ fn every(rate: &str) -> Option<String> {
     Some(format!("{}{unit}", count.parse::<u32>().ok()?))
 }
 
-/// In whole seconds. Version 1 of the AWS CLI prints Unix times.
+/// Parses a timestamp to whole seconds. It also accepts the Unix times that version 1 of the AWS CLI prints.
 fn instant(node: &Node) -> Result<Instant, Objection> {
     let at = match node.json() {
         Value::String(text) => text.parse::<jiff::Timestamp>().ok(),
@@ -270,7 +272,7 @@ fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objec
     let age = format!("{age}s");
     entry.schedule["retry"] = json!({"max_attempts": retries + 1, "max_elapsed": age});
     entry.schedule["timeouts"] = json!({"start": age});
-    // A day of the shortest rate.
+    // 1,440 runs cover one day at EventBridge's highest rate, once a minute.
     entry.schedule["misfire"] =
         json!({"policy": "fire_all", "catch_up_window": age, "catch_up_max": 1_440});
     Ok(())

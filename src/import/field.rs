@@ -1,6 +1,6 @@
-//! A field of a cron expression, written from the values that it holds.
+//! Formats a set of values as a field of a cron expression.
 //!
-//! Callers: `on_calendar`, `kubernetes`, `eventbridge`. They read their own notation into values, so none of its quirks reaches the calendar.
+//! Each importer parses its own syntax into such sets, so none of that syntax's quirks reach the `calendar` crate.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,20 @@ pub(super) type Values = BTreeSet<u16>;
 /// Least and greatest value of a field.
 pub(super) type Bounds = (u16, u16);
 
-/// Digits and nothing else.
+/// Parses a number that consists only of digits.
 pub(super) fn number(text: &str) -> Option<u16> {
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }
 
-/// Every `step`th value of a range; `None` when it runs backwards, leaves the field or stands still.
+/// Returns every `step`th value of a range. Returns `None` if the range is reversed or outside the field's limits, or
+/// `step` is zero.
 pub(super) fn range(first: u16, last: u16, step: u16, (min, max): Bounds) -> Option<Values> {
     let fits = min <= first && first <= last && last <= max && step > 0;
     fits.then(|| (first..=last).step_by(step.into()).collect())
 }
 
-/// The shortest usual form; with `*` only when the field's bounds are given.
+/// Formats values as a range with an optional step, or else as a list. It uses `*` only if `star` gives the field's
+/// limits.
 pub(super) fn write(values: &Values, star: Option<Bounds>) -> String {
     let list: Vec<u16> = values.iter().copied().collect();
     if let [first, second, .., last] = list[..] {

@@ -1,6 +1,7 @@
-//! Holiday files as the days of a calendar: iCalendar files, and lists with one date on each line.
+//! Converts holiday files to the days of a Punctual calendar. It accepts iCalendar files and lists with one date per
+//! line, and does no I/O.
 //!
-//! Callers: `cli::calendar`. Pure. Invariant: a day of the file is excluded, or a note or an error says why it is not.
+//! Invariant: every day in the file becomes an excluded day, unless a note or an error explains why not.
 
 mod events;
 mod list;
@@ -12,29 +13,29 @@ use punctual_base::time::Timestamp;
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
 use punctual_crontab::{MONTHS, WEEKDAYS};
 
-/// Days since 1970-01-01.
+/// A set of dates, as days since 1970-01-01.
 type Days = BTreeSet<i64>;
 
 const DAY_MS: i64 = 86_400_000;
 /// The first day after the years that a calendar covers.
 const END: i64 = days_from_civil(2200, 1, 1);
-/// A file with too many dates is cut short only if the rest covers this many years.
+/// A file with too many dates is truncated only if the kept dates cover this many years. Otherwise it is rejected.
 const YEARS_AHEAD: i64 = 10;
 
-/// What a holiday file becomes.
+/// The calendar definition that was parsed from a holiday file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Holidays {
     /// Yearly rules, for the events that repeat without an end.
     pub exclude_rules: Vec<String>,
-    /// All other days.
+    /// The holidays that no yearly rule covers.
     pub exclude_dates: Vec<String>,
-    /// Days that a rule names and the file does not, such as those of `EXDATE`.
+    /// Exceptions: days that match a yearly rule but are not holidays in the file, such as those in `EXDATE`.
     pub include_dates: Vec<String>,
-    /// What was left out, and why.
+    /// Notes for the user about omitted data.
     pub notes: Vec<String>,
 }
 
-/// What a reader found in a file.
+/// The days and yearly patterns found in a holiday file.
 #[derive(Default)]
 struct Found {
     days: Days,
@@ -68,7 +69,8 @@ impl Found {
         let patterns: Vec<_> = patterns.collect();
         let ruled = |day: &i64| matches(patterns.iter().copied(), *day);
         let mut excluded: Vec<i64> = self.days.iter().copied().filter(|d| !ruled(d)).collect();
-        // A rule has no first year and no exceptions. Only those from this year on are worth a date each.
+        // Calendar rules have no start year or exceptions, so list the days that they wrongly match. Past years do not
+        // matter.
         let included = (this_year..END).filter(|day| !self.days.contains(day) && ruled(day));
         let included: Vec<i64> = included.collect();
         let max = limits::CALENDAR_DATES.longest();
@@ -111,7 +113,7 @@ fn day_of(year: &str, month: &str, day: &str) -> Option<i64> {
     Some(days_from_civil(date.year.into(), date.month, date.day))
 }
 
-/// `20320101`.
+/// Parses a date such as `20320101` into days since 1970.
 fn compact_date(text: &str) -> Option<i64> {
     let is_digits = text.len() == 8 && text.bytes().all(|b| b.is_ascii_digit());
     day_of(text.get(..4)?, text.get(4..6)?, text.get(6..)?).filter(|_| is_digits)
@@ -120,11 +122,11 @@ fn compact_date(text: &str) -> Option<i64> {
 /// A yearly rule of a calendar, as bit masks. A date matches when all three have its bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Pattern {
-    /// January is bit 0.
+    /// Bit mask of months. January is bit 0.
     months: u32,
-    /// The first of the month is bit 0.
+    /// Bit mask of days of the month. The first day is bit 0.
     days: u32,
-    /// Sunday is bit 0.
+    /// Bit mask of weekdays. Sunday is bit 0.
     weekdays: u32,
 }
 
@@ -138,7 +140,8 @@ impl Pattern {
         }
     }
 
-    /// The rules that name exactly these days, from the first of them to 2199. None if there are no such rules.
+    /// Finds yearly patterns that match exactly these days, from the first day until 2199. The list is empty if that is
+    /// impossible.
     fn all_of(days: &Days) -> Vec<Self> {
         let mut by_month = BTreeMap::<u32, (u32, u32)>::new();
         for one in days.iter().map(|day| Self::of(*day)) {
@@ -164,7 +167,7 @@ impl Pattern {
         }
     }
 
-    /// Day of the month, month and weekday, as in cron.
+    /// Formats the pattern as three cron fields: day of the month, month and weekday.
     fn rule(self) -> String {
         let numbers: Vec<String> = (1..=31).map(|day: u8| day.to_string()).collect();
         let numbers: Vec<&str> = numbers.iter().map(String::as_str).collect();
@@ -184,7 +187,7 @@ fn matches<'a>(mut patterns: impl Iterator<Item = &'a Pattern>, day: i64) -> boo
     })
 }
 
-/// The names whose bits are set, with ranges for neighbours.
+/// Formats the names whose bits are set as a cron field, joining consecutive names into ranges.
 fn field(bits: u32, names: &[&str]) -> String {
     let set: Vec<_> = (0_u32..)
         .zip(names)

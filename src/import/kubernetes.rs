@@ -1,6 +1,6 @@
-//! Kubernetes CronJobs: the rule and the policies become a schedule, the Job its payload.
+//! Imports Kubernetes CronJobs. The expression and policies become a schedule, and the Job becomes its payload.
 //!
-//! Callers: `import`, through `tree`. Invariant: retries are counted once, by the schedule or by the Job.
+//! Invariant: either the schedule or the Kubernetes Job handles retries, never both.
 
 use serde_json::{Value, json};
 
@@ -12,14 +12,14 @@ use punctual_base::limits;
 use punctual_crontab::{MONTHS, WEEKDAYS};
 
 const KIND: &str = "kubernetes-job";
-/// With these a Job counts failures in a way that attempts of the whole Job cannot.
+/// Job fields that make Kubernetes count failures per pod, which retrying the whole Job cannot reproduce.
 const COUNTS_BY_POD: [&str; 4] = [
     "parallelism",
     "completions",
     "podFailurePolicy",
     "backoffLimitPerIndex",
 ];
-/// Fields of the CronJob, which a wrong indentation puts into the Job.
+/// CronJob fields that end up inside the Job if they are indented wrongly.
 const OF_THE_CRONJOB: [&str; 6] = [
     "schedule",
     "timeZone",
@@ -126,7 +126,8 @@ fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obj
         "concurrencyPolicy" => {
             entry.schedule["overlap"] = member.one_of(&[
                 ("Allow", json!({"policy": "allow"})),
-                // Not `skip`: when the Job ends, the controller starts the newest time that it missed.
+                // `Forbid` maps to `buffer` rather than `skip`, because Kubernetes starts the latest missed run when
+                // the Job ends.
                 ("Forbid", json!({"policy": "buffer", "buffer": 1, "drop": "oldest"})),
                 ("Replace", json!({"policy": "cancel_running"})),
             ])?;
@@ -165,7 +166,7 @@ fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obje
     );
     let mut job = json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec.json()});
     if let Some(metadata) = template.get("metadata") {
-        // The controller passes on these two and no others.
+        // The CronJob controller copies only labels and annotations to the Job.
         for member in metadata
             .members()?
             .filter(|m| m.name == "labels" || m.name == "annotations")
@@ -205,7 +206,8 @@ fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obje
     Ok(())
 }
 
-/// The controller looks at the wall clock alone: a time that does not exist is lost, one that comes twice runs twice.
+/// Converts a CronJob's expression to a rule. As in Kubernetes, a time that a clock change skips does not run, and a
+/// repeated time runs twice.
 fn rule(text: &str, zone: &str) -> Result<Value, String> {
     let mut rule =
         json!({"cron": text, "time_zone": zone, "dst_gap": "skip", "dst_overlap": "both"});
@@ -230,7 +232,7 @@ fn rule(text: &str, zone: &str) -> Result<Value, String> {
     else {
         return Err("must have five fields, or be a word such as @daily".into());
     };
-    // Unlike cron's, this star does not count with a step behind it.
+    // Unlike cron, Kubernetes treats a day field such as `*/2` as restricted, not as a wildcard.
     let is_star = |text: &str| {
         text.split(',')
             .any(|item| matches!(item, "*" | "?" | "*/1" | "?/1"))

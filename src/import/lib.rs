@@ -1,12 +1,15 @@
-//! What the files of other schedulers become: schedules, refusals, and an account of every line.
+//! Converts systemd timers, Kubernetes CronJobs and EventBridge schedules to Punctual schedules. The result is a
+//! [`Reading`], which accounts for every line of the file, and is used for crontabs too. The crate does no I/O.
 //!
-//! Purpose: read systemd timers, Kubernetes CronJobs and EventBridge schedules into a [`Reading`], the form in which
-//! crontabs are shown and written too. Pure. Callers: `cli::import`.
-//! Reading order: here, `account`, then `systemd` with `on_calendar`, or `tree` with `kubernetes` and `eventbridge`.
+//! Start reading here and at `line_tracker`. Then read `systemd` with `on_calendar`, or `yaml_tree` with `kubernetes`
+//! and `eventbridge`.
+//!
 //! Invariants:
-//! 1. A timer, CronJob or schedule is taken whole or refused whole: people switch it off whole where it ran.
-//! 2. A setting that is not known refuses it. One that is known and has no counterpart is named with its line.
-//! 3. What is taken has passed the API's own checks, so a dry run without a server promises nothing false.
+//! 1. A timer, CronJob or schedule is accepted or rejected as a whole, because users will disable all of it in the old
+//!    scheduler.
+//! 2. An unknown setting rejects the object. A known setting without an equivalent in Punctual is reported with its
+//!    line.
+//! 3. Every accepted schedule has passed the API's own validation, so a dry run is reliable even without a server.
 
 #![cfg_attr(
     test,
@@ -53,7 +56,7 @@ pub enum Format {
     Systemd,
     /// CronJobs in YAML or JSON.
     Kubernetes,
-    /// What `aws scheduler get-schedule` prints.
+    /// The output of `aws scheduler get-schedule`.
     Eventbridge,
 }
 
@@ -69,83 +72,83 @@ impl Format {
     }
 }
 
-/// What a reader is told about a file.
+/// The settings for importing one file.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
-    /// Where it lies; `None` for standard input.
+    /// The file's path, or `None` for standard input.
     pub path: Option<&'a str>,
-    /// Part of every name, and a label.
+    /// The machine or cluster that the file comes from. It becomes a label, and is hashed into every schedule id.
     pub origin: &'a str,
-    /// Where the executions go.
+    /// The queue for the imported schedules' jobs.
     pub queue: &'a str,
-    /// Zone of timers and CronJobs that name none.
+    /// The time zone for timers and CronJobs that do not specify one.
     pub time_zone: &'a str,
-    /// Whose `systemctl --user` runs the timers.
+    /// The user who owns the timers, if they run under `systemctl --user`.
     pub user: Option<&'a str>,
     /// How long a run of a timer that is not persistent waits for a worker.
     pub wait_for_worker: Millis,
-    /// Rules are checked with them.
+    /// The time zone data for validating rules.
     pub zones: &'a ZoneData,
-    /// What ended before this is not brought.
+    /// The current time. Schedules that ended before it are not imported.
     pub now: Timestamp,
 }
 
-/// What a file becomes.
+/// The result of parsing one file for import.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reading {
-    /// What is taken, in order.
+    /// The accepted schedules, in order.
     pub entries: Vec<Entry>,
-    /// What is not, and why.
+    /// The rejected lines, with the reasons.
     pub refusals: Vec<Refusal>,
-    /// Lines that say something which is not brought, and which no run depends on.
+    /// Settings that were not imported, and that no run depends on.
     pub left_out: Vec<LeftOut>,
-    /// What a person should know about the file as a whole.
+    /// Notes for the user about the whole file.
     pub notes: Vec<String>,
-    /// What became of each line.
+    /// The outcome of each line.
     pub fates: Vec<Fate>,
 }
 
-/// What became of a line. Of several things on one line, the last in this order counts.
+/// The outcome of importing one line. If several apply to a line, the last variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// Blank, a comment, a setting of a crontab, or left out by name.
+    /// The line is blank, a comment or a crontab variable, or is listed in [`Reading::left_out`].
     Ignored,
-    /// Part of what becomes a schedule.
+    /// The line is part of an accepted schedule.
     Taken,
-    /// Part of what is refused.
+    /// The line is part of a rejected object.
     Refused,
 }
 
-/// A schedule, and where it comes from.
+/// An imported schedule, with its position in the source file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Entry {
-    /// Line of its rule, from 1.
+    /// The number of the line that defines the schedule's times, counted from 1.
     pub line: usize,
-    /// As the API takes it.
+    /// The schedule as JSON for the API.
     pub schedule: Value,
-    /// The command, the Job or the target, for a table.
+    /// The command, Kubernetes Job or EventBridge target that the schedule runs, for display.
     pub runs: String,
-    /// It is suspended or disabled where it comes from.
+    /// Whether the job is suspended or disabled in the source scheduler.
     pub paused: bool,
-    /// What a person should know about it.
+    /// Notes for the user about this schedule.
     pub notes: Vec<String>,
 }
 
-/// Something without a counterpart.
+/// A part of the file that was not imported, because Punctual has no equivalent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LeftOut {
-    /// Where it begins, from 1.
+    /// The first omitted line, counted from 1.
     pub line: usize,
-    /// Where it ends.
+    /// The last omitted line.
     pub last_line: usize,
-    /// What it is, and what holds here instead.
+    /// Describes the omitted part, and how Punctual behaves instead.
     pub reason: String,
 }
 
-/// A line, and why it refuses what it belongs to.
+/// A line number and an error message. The error rejects the whole object that contains the line.
 type Objection = (usize, String);
 
-/// Reads a file. `names` are the schedules of the files before it: a second one of a name is refused.
+/// Parses a file. `names` collects the schedule ids from all files of an import, so that duplicates are rejected.
 #[must_use]
 pub fn read(
     format: Format,
@@ -172,7 +175,8 @@ pub fn read(
     account.close()
 }
 
-/// Parsers end at a NUL byte and count a lone carriage return as a line: either would hide what follows.
+/// Finds the first line that is not plain UTF-8 text. A NUL byte or a lone carriage return could make a parser hide the
+/// following text.
 fn not_text(file: &[u8]) -> Option<Objection> {
     (1..)
         .zip(file.split(|b| *b == b'\n'))
@@ -190,7 +194,7 @@ fn not_text(file: &[u8]) -> Option<Objection> {
 }
 
 impl Reading {
-    /// Of a crontab whose jobs have their names.
+    /// Builds the result for a parsed crontab. Its jobs must already have their schedule ids.
     #[must_use]
     pub fn of_crontab(plan: &Plan, queue: &str, origin: &str, wait_for_worker: Millis) -> Self {
         let mut fates = vec![Fate::Ignored; plan.lines];
@@ -216,7 +220,7 @@ impl Reading {
         }
     }
 
-    /// How many lines have this fate.
+    /// Counts the lines with this outcome.
     #[must_use]
     pub fn count(&self, fate: Fate) -> usize {
         self.fates.iter().filter(|f| **f == fate).count()
@@ -230,15 +234,15 @@ impl Entry {
         self.schedule["schedule_id"].as_str().unwrap_or_default()
     }
 
-    /// Its rule, ready to be asked for times.
+    /// Validates the schedule, and compiles its rule for computing run times.
     ///
     /// # Errors
-    /// What the API would refuse the schedule for.
+    /// The reasons why the API would reject the schedule.
     pub fn compile(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, String> {
         self.check(zones, now).map_err(|(_, reason)| reason)
     }
 
-    /// An error also says whether the only fault is that the rule never fires.
+    /// Like `compile`, but the error's flag says whether the only problem is that the rule never fires.
     fn check(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, (bool, String)> {
         let wire = serde_json::from_str(&self.schedule.to_string());
         let wire = wire.map_err(|e| (false, e.to_string()))?;

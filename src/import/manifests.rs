@@ -1,7 +1,7 @@
-//! Files of manifests, in YAML, JSON or TOML, as JSON that knows its lines and columns.
+//! Parses manifest files in YAML, JSON or TOML into JSON values, and remembers each value's line and column.
 //!
-//! Callers: `cli::control`. Invariant: in YAML only `null`, `true`, `false` and the numbers of JSON are not text, so `on`, `no`
-//! and `010` stay what they look like.
+//! Invariant: in YAML, every scalar is a string, except `null`, `true`, `false` and JSON numbers. So `on`, `no` and
+//! `010` stay strings.
 
 use serde_json::Value;
 use toml::Spanned;
@@ -11,7 +11,7 @@ use super::tree::{self, Dialect, Node, Shape};
 
 pub use super::tree::{AliasBudget, quote};
 
-/// Line and column, both from 1.
+/// A position in a file: line and column, both counted from 1.
 pub type Place = (usize, usize);
 
 /// One manifest, not checked yet.
@@ -24,7 +24,7 @@ impl Document {
         self.0.json()
     }
 
-    /// Where the field at a JSON pointer stands, or the nearest one around it.
+    /// Returns the position of the field at a JSON pointer, or of its nearest existing parent.
     #[must_use]
     pub fn place_of(&self, pointer: &str) -> Place {
         let mut node = &self.0;
@@ -40,10 +40,10 @@ impl Document {
     }
 }
 
-/// The manifests of a file: its documents, the items of a list, or in TOML the tables `[[manifests]]`.
+/// Parses the manifests in a file: its documents, the items of a list, or the `[[manifests]]` tables in TOML.
 ///
 /// # Errors
-/// The first mistake of syntax.
+/// The first syntax error.
 pub fn read(text: &str, is_toml: bool) -> Result<Vec<Document>, (Place, String)> {
     read_within(text, is_toml, &mut AliasBudget::default())
 }
@@ -71,7 +71,7 @@ pub fn read_within(
 
 struct Toml<'a> {
     text: &'a str,
-    /// Where each line begins.
+    /// The byte offset at which each line starts.
     lines: Vec<usize>,
 }
 

@@ -1,6 +1,7 @@
-//! `OnCalendar=` as a cron rule with the same times (systemd.time(7)).
+//! Converts a systemd `OnCalendar=` expression (see systemd.time(7)) to a cron rule with the same times.
 //!
-//! Callers: `systemd`. Invariant: what no cron rule says exactly is refused. Tests compare with `systemd-analyze calendar`.
+//! Invariant: an expression is rejected unless a cron rule matches it exactly. Tests compare the times with
+//! `systemd-analyze calendar`.
 
 use serde_json::{Value, json};
 
@@ -31,7 +32,7 @@ fn shorthand(word: &str) -> Option<&'static str> {
     })
 }
 
-/// The rule, in `zone` unless the expression ends with one.
+/// Converts an expression to a rule. It uses `zone` unless the expression ends with its own time zone.
 pub(super) fn rule(text: &str, zone: &str) -> Result<Value, String> {
     if text.starts_with('@') {
         return Err(
@@ -117,7 +118,7 @@ fn date(text: &str) -> Result<[String; 3], String> {
     ])
 }
 
-/// `~1` is the last day of the month, and `~7/1` the last seven.
+/// Converts days that count from the end of the month. `~1` is the last day, and `~7/1` is the last seven days.
 fn from_the_end(text: &str) -> Result<String, String> {
     let days = match text.strip_suffix("/1").and_then(field::number) {
         Some(count @ 2..=28) => (1..=count).collect(),
@@ -146,7 +147,7 @@ fn time(text: &str) -> Result<[String; 3], String> {
     if second.replace("..", "").contains('.') {
         return Err("a cron rule has no fractions of a second; write whole seconds".into());
     }
-    // No star: with one, a rule would fire in both passes of a repeated hour, and systemd does in the first.
+    // Avoid `*`, which would fire twice in the hour that a clock change repeats. systemd fires only the first time.
     let plain = |name, text, max| values(name, text, (0, max)).map(|v| field::write(&v, None));
     Ok([
         plain("hour", hour, 23)?,
@@ -183,7 +184,7 @@ fn item(text: &str, bounds: Bounds) -> Option<Values> {
         (Some((first, last)), _) => {
             field::range(number(first)?, number(last)?, step.unwrap_or(1), bounds)
         }
-        // systemd refuses a step that never repeats.
+        // systemd rejects a step that gives only one value.
         (None, Some(step)) => {
             field::range(number(range)?, bounds.1, step, bounds).filter(|v| v.len() > 1)
         }

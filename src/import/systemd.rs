@@ -1,7 +1,7 @@
-//! Timer units: each `OnCalendar=` becomes a schedule that starts the timer's unit with `systemctl`.
+//! Imports systemd timers. Each `OnCalendar=` becomes a schedule that starts the timer's service with `systemctl`.
 //!
-//! Callers: `import`. The service stays with systemd, so its user, sandbox, dependencies and journal stay what they are, and
-//! its file is not read. In the output of `systemctl cat` a comment with a path begins each unit; its drop-ins follow it.
+//! The service file is not read. The service stays in systemd, so it keeps its user, sandbox, dependencies and journal.
+//! In the output of `systemctl cat`, a comment with a path starts each unit, and the unit's drop-ins follow it.
 
 mod units;
 
@@ -15,7 +15,7 @@ use punctual_crontab::KIND;
 use punctual_wire::Span;
 use units::Unit;
 
-/// Settings that make a timer elapse; an empty one takes back all before it.
+/// The settings that trigger a timer. An empty value resets all earlier triggers.
 const TRIGGERS: [&str; 6] = [
     "OnCalendar",
     "OnActiveSec",
@@ -24,7 +24,7 @@ const TRIGGERS: [&str; 6] = [
     "OnUnitActiveSec",
     "OnUnitInactiveSec",
 ];
-/// Settings of `[Unit]` that change no time of a timer that is active.
+/// `[Unit]` settings that do not affect when an active timer fires.
 const OF_THE_UNIT: [&str; 21] = [
     "Documentation",
     "After",
@@ -52,7 +52,7 @@ const OF_THE_UNIT: [&str; 21] = [
 #[derive(Default)]
 struct Timer<'a> {
     path: Option<&'a str>,
-    /// From its first setting to its last.
+    /// The lines from the timer's first setting to its last.
     lines: Option<Lines>,
     section: String,
     triggers: Vec<(Lines, String, String)>,
@@ -91,7 +91,7 @@ fn read_timer(unit: &Unit<'_>, account: &mut Account<'_>) {
         timer.draft.objections.push((*line, reason.into()));
     }
     let mut open: Option<(usize, String)> = None;
-    // The empty line ends a last line that is continued.
+    // Append an empty line, in case the last line ends with a continuation backslash.
     let end = unit.lines.last().map(|(number, _)| (*number, ""));
     for (number, raw) in unit.lines.iter().copied().chain(end) {
         let line = raw.trim_ascii();
@@ -190,7 +190,7 @@ impl Timer<'_> {
                     "{key}= is not supported in this section; move or remove it"
                 ));
             }
-            // The section is refused already.
+            // The unknown section's heading has already been rejected.
             _ => {}
         }
         Ok(())
@@ -304,7 +304,7 @@ impl Timer<'_> {
                 "{unit:?} is not the full name of a service or target; write the full name in Unit="
             ));
         }
-        // A target never ends.
+        // Use `--wait` only for services, because a target unit never finishes.
         let wait = if is_service { " --wait" } else { "" };
         let start = format!("start{wait} {}", unit.replace('\\', "\\\\"));
         match context.user {
@@ -330,7 +330,7 @@ impl Timer<'_> {
             "requires": {USER_LABEL: user},
             "rule": rule,
             "misfire": {"policy": if self.persistent { "fire_latest" } else { "skip" }},
-            // With `skip` one run waits for a machine that is off, as Persistent= asks.
+            // With `skip`, exactly one run waits while the machine is off, which matches `Persistent=`.
             "overlap": {"policy": "skip"},
             "timeouts": {"start": (!self.persistent).then_some(Span(context.wait_for_worker))},
             "retry": {"max_attempts": 1},
@@ -358,7 +358,7 @@ fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// A time span in systemd's units; without one, seconds.
+/// Parses a systemd time span. A number without a unit means seconds.
 fn span(text: &str) -> Result<Millis, String> {
     let wrong = || format!("{text:?} is not a time span; write 90, 15min, 1.5h or 1h 30min");
     let is_number = |c: char| c.is_ascii_digit() || c == '.';

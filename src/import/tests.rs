@@ -1,6 +1,7 @@
-//! Files of other schedulers and what they become: `tests/fixtures/import/cases.jsonl`.
+//! Tests the importers against the expected results in `tests/fixtures/import/cases.jsonl`.
 //!
-//! A case is a file with one edit at most. It names all refusals, and of the schedules what matters, by JSON pointers.
+//! Each case is a fixture file with at most one edit. It lists all rejected lines, and the relevant schedule fields by
+//! JSON pointer.
 
 mod fuzz;
 mod holidays;
@@ -36,7 +37,7 @@ fn text_of(case: &Value) -> String {
     text.replacen(old, new, 1)
 }
 
-/// The name of the file tells its format.
+/// Parses `bytes` in the format that the extension of `name` indicates.
 fn read_as(name: &str, bytes: &[u8], user: Option<&str>, zones: &ZoneData) -> Reading {
     let format = match name.rsplit('.').next() {
         Some("yaml") => Format::Kubernetes,

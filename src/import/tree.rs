@@ -1,6 +1,5 @@
-//! YAML and JSON as a tree that knows its lines.
-//!
-//! Callers: `kubernetes`, `eventbridge`, `manifests`. `build` parses, with `scalar` and `lenient`.
+//! Represents YAML and JSON as a tree whose nodes have line numbers. `parser` builds the tree, using `scalar` and
+//! `yaml11_rewrite`.
 
 mod build;
 mod lenient;
@@ -15,16 +14,16 @@ pub use build::AliasBudget;
 pub(super) use build::{Dialect, parse};
 pub use scalar::quote;
 
-/// Repeated keys get at most this many notes.
+/// Maximum number of notes about repeated keys.
 const LINES_SHOWN: usize = 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Node {
-    /// Where it begins; of a member, where its name stands.
+    /// The node's first line. For a map entry, this is the line of its key.
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) last_line: usize,
-    /// Empty unless it is a member of a map.
+    /// The node's key if it is a map entry, and otherwise empty.
     pub(super) name: String,
     pub(super) shape: Shape,
     /// Items of a list, or members of a map.
@@ -60,7 +59,7 @@ impl Node {
         self.shape == Shape::Scalar(Value::Null)
     }
 
-    /// Without those that are `null`, which stands for "not set".
+    /// Returns a map's entries, skipping those that are `null`, which means "not set".
     pub(super) fn members(&self) -> Result<impl Iterator<Item = &Self>, Objection> {
         match self.shape {
             Shape::Map => Ok(self.children.iter().filter(|c| !c.is_null())),
@@ -77,7 +76,7 @@ impl Node {
             .ok_or_else(|| self.objection(&format!("has no {name}; add it")))
     }
 
-    /// Whether a member has this name, at any depth.
+    /// Whether this node or any descendant has the key `name`.
     pub(super) fn holds(&self, name: &str) -> bool {
         self.name == name || self.children.iter().any(|c| c.holds(name))
     }
@@ -94,7 +93,7 @@ impl Node {
         number.ok_or_else(|| self.objection(&format!("must be a whole number from {min} to {max}")))
     }
 
-    /// What its text stands for.
+    /// Looks up the node's text in `words`, and returns the matching value.
     pub(super) fn one_of<T: Clone>(&self, words: &[(&str, T)]) -> Result<T, Objection> {
         let found = words.iter().find(|(word, _)| self.text() == Ok(word));
         found.map(|(_, meaning)| meaning.clone()).ok_or_else(|| {
@@ -115,7 +114,7 @@ impl Node {
         }
     }
 
-    /// Bytes, about, and levels.
+    /// Returns the subtree's approximate size in bytes, and its depth.
     fn size(&self) -> (usize, usize) {
         let own = size_of::<Self>() + self.name.len() + self.text().map_or(0, str::len);
         let below = self.children.iter().map(Self::size);
@@ -132,7 +131,7 @@ impl Node {
 
 type Reader = fn(&Node, &mut Account<'_>);
 
-/// Hands every object of a file to `object`: documents, JSON values one after the other, and the items of lists.
+/// Calls `object` for every object in a file: YAML documents, concatenated JSON values, and list items.
 pub(super) fn read(text: &str, dialect: Dialect, account: &mut Account<'_>, object: Reader) {
     match parse(text, dialect, &mut AliasBudget::default()) {
         Ok(parsed) => {

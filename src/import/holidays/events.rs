@@ -1,6 +1,6 @@
-//! The days of the all-day events in an iCalendar file (RFC 5545).
+//! Extracts the days of all-day events from an iCalendar file (RFC 5545).
 //!
-//! Callers: `holidays`. Invariant: the work is limited, however long an event lasts or repeats.
+//! Invariant: the processing time is limited, however long an event lasts or repeats.
 
 use std::collections::BTreeSet;
 
@@ -25,15 +25,15 @@ const PROPERTIES: [&str; 10] = [
     "UID",
     "SUMMARY",
 ];
-/// The parser recurses for each level.
+/// Maximum nesting depth of components, because the parser recurses for each level.
 const DEPTH_MAX: usize = 16;
-/// Days of all events and their repetitions up to 2199.
+/// Maximum total number of days in all events, including their repetitions up to 2199.
 const DAYS_MAX: usize = 1_000_000;
-/// Each repeating event is compared with every day up to 2199.
+/// Maximum number of repeating events, because each is compared with every day up to 2199.
 const RULES_MAX: usize = 500;
 
 pub(super) fn read(text: &str) -> Result<Found, String> {
-    // The parser reads one component, and a file may hold several calendars.
+    // Wrap the file in one component, because the parser reads only one, and a file may hold several calendars.
     let text = format!("BEGIN:FILE\n{}END:FILE\n", relevant_lines(text)?);
     let file = read_calendar_simple(&text).map_err(|error| {
         let line = error.input.lines().next().unwrap_or_default();
@@ -69,7 +69,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     }
 }
 
-/// The unfolded lines that matter, with names in capitals.
+/// Joins continuation lines, keeps only the relevant properties, and converts their names to upper case.
 fn relevant_lines(text: &str) -> Result<String, String> {
     let (mut kept, mut depth) = (String::new(), 0_usize);
     for line in unfold(text).lines().map(punctual_base::text::trim) {
@@ -116,7 +116,7 @@ fn stamp(text: &str) -> Result<(i64, &str), String> {
     Ok((day, time.trim_end_matches('Z')))
 }
 
-/// The repetition that an event replaces.
+/// If `event` overrides one repetition of another event, returns that event's UID and the replaced day.
 fn moved_from<'a>(event: &'a Component<'_>) -> Option<(&'a str, i64)> {
     let (day, _) = stamp(value(event, "RECURRENCE-ID")?).ok()?;
     Some((value(event, "UID")?, day))
@@ -176,7 +176,7 @@ impl Reader<'_> {
                 days.retain(|day| *day < END);
                 self.found.patterns.extend(Pattern::all_of(&days));
             }
-            // The rule goes on from 1970; its first day alone is not worth a note.
+            // Drop a first day before 1970 without a note, because the rule's later repetitions are still imported.
             starts.retain(|day| *day >= 0);
             starts.extend(repeated);
         }
@@ -205,7 +205,7 @@ impl Reader<'_> {
         Ok(starts.iter().flat_map(|day| *day..day + length).collect())
     }
 
-    /// The days on which a rule begins the event, from 1970 to 2199.
+    /// Returns the start days of a repeating event, from 1970 to 2199.
     fn repetitions(&mut self, mut first: i64, rule: &str) -> Result<Days, String> {
         let left = self.rules_left.checked_sub(1);
         self.rules_left = left.ok_or(format!("more than {RULES_MAX} events repeat"))?;

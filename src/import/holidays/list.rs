@@ -1,7 +1,8 @@
-//! A list with one date on each line, as people type it or a spreadsheet saves it.
+//! Parses a list with one date per line, typed by hand or saved from a spreadsheet. A line may contain other text too,
+//! such as the holiday's name.
 //!
-//! Callers: `holidays`. A line may have other text beside its date, such as the holiday's name. Invariant: only dates that
-//! begin with the year are read, because 01/02/2032 means different days in different countries.
+//! Invariant: only dates that start with the year are accepted, because 01/02/2032 means different days in different
+//! countries.
 
 use super::{Found, compact_date, day_of};
 
@@ -9,7 +10,7 @@ const HOW: &str = "write one date on each line, with the year first: 2032-12-24"
 
 pub(super) fn read(text: &str) -> Result<Found, String> {
     let mut found = Found::default();
-    // A JSON array of dates is such a list too.
+    // Also accept a JSON array of dates.
     let lines = serde_json::from_str::<Vec<String>>(text)
         .unwrap_or_else(|_| text.split(['\n', '\r']).map(str::to_owned).collect());
     let mut headings = Vec::new();
@@ -49,7 +50,7 @@ fn looks_like_date(word: &str) -> bool {
 }
 
 fn day(word: &str) -> Option<i64> {
-    // Exports write a date as its midnight.
+    // Exported files often write a date as a timestamp at midnight.
     let word = match word.split_once('T') {
         Some((date, time)) if time.starts_with("00:00") => date,
         _ => word.trim_end_matches(':'),

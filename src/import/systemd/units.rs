@@ -1,9 +1,9 @@
 //! Splits the output of `systemctl cat` into its units.
 //!
-//! Callers: `systemd`. `systemctl cat` prints `# PATH` above each file, but people write the same comment inside their
-//! files. Such a line is a heading only where one unit can end and a unit of that type begins.
+//! `systemctl cat` prints `# PATH` above each file, but users write the same comment inside their files. So such a line
+//! counts as a heading only where one unit can end and a unit of that type begins.
 
-/// The types of units that have a section of their own name.
+/// The unit types that have a section named after them, such as `[Timer]`.
 const TYPES: [&str; 8] = [
     "timer",
     "service",
@@ -15,18 +15,18 @@ const TYPES: [&str; 8] = [
     "slice",
 ];
 
-/// A unit with its drop-ins.
+/// The text of a systemd unit, including its drop-in files.
 #[derive(Default)]
 pub(super) struct Unit<'a> {
     pub(super) path: Option<&'a str>,
-    /// Each with its number in the file.
+    /// The unit's lines, each with its line number in the file.
     pub(super) lines: Vec<(usize, &'a str)>,
-    /// Its heading may just as well be a comment in the drop-in above it.
+    /// Whether the unit's `# PATH` heading could also be a comment in the preceding drop-in.
     pub(super) is_ambiguous: bool,
 }
 
 impl Unit<'_> {
-    /// Whether it is a service or another unit that has no times.
+    /// Whether the unit is not a timer, but for example a service.
     pub(super) fn is_other(&self) -> bool {
         let is_timer = |(_, line): &(usize, &str)| line.trim_ascii() == "[Timer]";
         self.path.and_then(type_of).is_some_and(|it| it != "timer")
@@ -34,31 +34,32 @@ impl Unit<'_> {
     }
 }
 
-/// What follows a line.
+/// A summary of the text that follows a line.
 #[derive(Clone, Copy, Default)]
 struct Ahead<'a> {
     /// The next line that is not blank or a comment.
     content: &'a str,
-    /// The type of the next section that belongs to one type of unit.
+    /// The unit type of the next type-specific section, such as `[Timer]` or `[Service]`.
     section: Option<&'static str>,
-    /// The first `OnCalendar=` of that section has a value. A drop-in that replaces the times begins with an empty one.
+    /// Whether that section's first `OnCalendar=` has a value. A drop-in that replaces the times starts with an empty
+    /// one.
     sets_time: bool,
 }
 
-/// What was read of the current unit.
+/// The parser's state within the current unit.
 #[derive(Default)]
 struct Seen {
     has_content: bool,
-    /// It has the section of its type, so it may end here.
+    /// Whether the unit's type-specific section has been read, so that the unit may end here.
     is_complete: bool,
-    /// A drop-in has begun, and its `[Timer]` section has not.
+    /// Whether a drop-in has started, but its `[Timer]` section has not.
     is_in_drop_in: bool,
-    /// The heading of a drop-in was the last line.
+    /// Whether the previous line was a drop-in's heading.
     follows_drop_in: bool,
 }
 
 impl Seen {
-    /// Whether a comment that names a unit of this type begins that unit.
+    /// Whether a `# PATH` comment for a unit of type `kind` starts a new unit here.
     fn ends_before(&self, kind: &str, ahead: Ahead<'_>) -> bool {
         if !self.is_complete || self.follows_drop_in {
             return false;
@@ -72,7 +73,8 @@ impl Seen {
     }
 }
 
-/// `path` is the file's own. A file that is named as a timer is that timer, whatever its comments say.
+/// Splits `text` into units. If the file's own `path` ends in `.timer`, the file is one timer, whatever its comments
+/// say.
 pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<Unit<'a>> {
     let is_named = path.and_then(type_of) == Some("timer");
     let (mut units, mut seen) = (Vec::new(), Seen::default());

@@ -1,7 +1,7 @@
-//! No file of any kind loses a line: the cases of all four formats, damaged by a seed.
+//! Fuzzes the importers for all four formats with randomly damaged fixtures, and checks that no line is silently lost.
 //!
-//! A seed means another file when the cases change, so what a seed has found is kept as the row that the failure prints, in
-//! `tests/fixtures/import/found.jsonl`.
+//! A seed produces a different file when the fixtures change. So keep a failing input by adding the row that the test
+//! prints to `tests/fixtures/import/found.jsonl`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::*;
 use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
 
-/// Pieces that mean something in some format, between `¦`.
+/// Syntax fragments of the supported formats, separated by `¦`.
 const PIECES: &str = "\n¦\r¦\r\n¦\0¦\t¦ ¦  ¦\u{feff}¦\u{85}¦\u{2028}¦é¦#¦;¦\\¦\\\n¦%¦=¦\"¦'¦:¦: ¦,¦-¦- ¦..¦/¦~¦*¦?¦@¦[¦]¦{¦}¦|¦>¦&a ¦*a¦<<: ¦!!str ¦\
     \n---\n¦\n...\n¦null¦0¦7¦60¦65535¦99999999999999999999¦-n ¦root ¦[Timer]\n¦OnCalendar=\n¦# /a.timer\n¦items:\n¦[]¦{}";
 
@@ -27,7 +27,7 @@ impl Dice {
     }
 }
 
-/// Names and texts; crontabs apart, because there are more of them.
+/// Returns the fixtures as (name, text). Crontabs have their own list, because they outnumber the other formats.
 fn corpus() -> [Vec<(String, String)>; 2] {
     let crontab = |case: &Value| ("crontab".into(), case["text"].as_str().unwrap().into());
     let other = |case: &Value| (case["file"].as_str().unwrap().into(), text_of(case));
@@ -105,7 +105,8 @@ fn read_crontab(file: &[u8]) -> Reading {
     reading
 }
 
-/// The property. It looks at the text by itself, and returns whether the import would end with exit code 0.
+/// Asserts that the import accounts for every line, by checking the text independently. Returns whether the import
+/// would exit with code 0.
 fn accounts_for_every_line(name: &str, file: &[u8], zones: &ZoneData) -> bool {
     let reading = if name == "crontab" {
         read_crontab(file)

@@ -1,9 +1,9 @@
-//! iCalendar files and date lists as the days of a calendar.
+//! Tests converting iCalendar files and date lists to the days of a calendar.
 
 use super::NOW;
 use crate::holidays::{Holidays, read};
 
-/// Each event is given as its lines, with `|` between them.
+/// Builds and parses an iCalendar file. Each event is given as its lines, separated by `|`.
 fn calendar(events: &[&str]) -> Result<Holidays, String> {
     let mut text = "BEGIN:VCALENDAR\nVERSION:2.0\n".to_owned();
     for event in events {

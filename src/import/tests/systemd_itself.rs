@@ -1,4 +1,4 @@
-//! `OnCalendar=` as it is read here, against `systemd-analyze calendar` where that is installed.
+//! Compares the `OnCalendar=` parser with `systemd-analyze calendar`, if that is installed.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use super::*;
 
 const TIMES: usize = 8;
 
-/// Unix times; `None`: systemd refuses the expression.
+/// Returns systemd's next run times as Unix times, or `None` if systemd rejects the expression.
 fn theirs(expression: &str, after: i64) -> Option<Vec<i64>> {
     let mut command = Command::new("systemd-analyze");
     command.env("TZ", "UTC").arg("calendar");
@@ -61,7 +61,7 @@ fn systemd_names_the_same_times() {
     let mut wrong = Vec::new();
     let mut compare = |expression: &str, after| {
         let (ours, theirs) = (ours(expression, after, &zones), theirs(expression, after));
-        // What never fires is refused here.
+        // An expression that never fires is valid in systemd, but is not imported.
         if ours != theirs && (ours.is_some() || theirs != Some(Vec::new())) {
             wrong.push(format!(
                 "{expression} after {after}: {ours:?}, not {theirs:?}"

@@ -1,4 +1,4 @@
-//! Manifests in YAML: the limit on aliases, and the rewriting of YAML 1.1.
+//! Tests YAML manifests: the limit on alias expansion, and the rewriting of YAML 1.1.
 
 use serde_json::json;
 

@@ -1,6 +1,6 @@
-//! Parses YAML and JSON text into [`Node`]s.
+//! Parses YAML and JSON text into [`YamlNode`]s.
 //!
-//! Callers: `tree`, `manifests`. Invariant: depth and size are limited, also through aliases.
+//! Invariant: the tree's depth and size are limited, even after aliases are expanded.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,15 @@ use super::{Node, Shape, lenient, scalar};
 use crate::Objection;
 use punctual_base::limits;
 
-/// Room for the deepest payload inside a list of manifests.
+/// Maximum nesting depth. It allows the deepest valid payload inside a list of manifests.
 const DEPTH_MAX: usize = limits::JSON_DEPTH.longest() + 6;
 /// Roughly how many bytes of memory the anchors and aliases of one file may copy.
 const COPIED_MAX: usize = 32 << 20;
-/// How much each byte of a further file adds to that limit, so that a large directory can use aliases in every file.
+/// How much each input byte adds to the shared [`AliasBudget`], so that a large directory can use aliases in every
+/// file.
 const COPIED_PER_BYTE: usize = 100;
 
-/// Whose rules a file is read by.
+/// The rules for interpreting a YAML file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// As `kubectl` reads it: the last of two values for a key counts, and unknown tags are ignored.
@@ -30,7 +31,7 @@ pub(crate) enum Dialect {
     Manifest,
 }
 
-/// What aliases may still copy. Files that are held in memory together share one.
+/// The number of bytes that YAML aliases may still expand to. Files that are in memory together share one budget.
 #[derive(Clone, Copy, Debug)]
 pub struct AliasBudget(usize);
 
@@ -47,7 +48,7 @@ pub(crate) struct Parsed {
     pub(crate) overridden: Vec<usize>,
 }
 
-/// Line and column, and what is wrong there.
+/// A syntax error: its line and column, and its message.
 type Mistake = ((usize, usize), String);
 
 pub(crate) fn parse(
@@ -67,7 +68,7 @@ pub(crate) fn parse(
     Ok(parsed)
 }
 
-/// Also returns how many bytes aliases copied.
+/// Parses the pieces of a file into documents. Also returns how many bytes aliases copied.
 fn build(
     pieces: &[impl AsRef<str>],
     dialect: Dialect,
@@ -95,7 +96,8 @@ fn build(
     Ok((parsed, copied))
 }
 
-/// Cron expressions begin with characters that YAML reserves, and the parser's own message does not say so.
+/// Improves the error for an unquoted cron expression. These start with characters that YAML reserves, and the parser's
+/// message does not say so.
 fn with_hint(text: &str, ((line, column), reason): Mistake) -> Mistake {
     let line_text = text.lines().nth(line.wrapping_sub(1)).unwrap_or_default();
     let values = line_text.match_indices([':', '-']).filter_map(|(at, _)| {
@@ -120,7 +122,8 @@ fn with_hint(text: &str, ((line, column), reason): Mistake) -> Mistake {
     ((line, column), reason)
 }
 
-/// A loop in a shell prints JSON values one after the other, which is no YAML.
+/// Splits concatenated JSON values, as a shell loop prints them, because together they are not valid YAML. Returns
+/// `None` if the text is not JSON.
 fn json_values(text: &str) -> Option<Vec<String>> {
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     let (mut pieces, mut from) = (Vec::new(), 0);
@@ -131,7 +134,8 @@ fn json_values(text: &str) -> Option<Vec<String>> {
     Some(pieces)
 }
 
-/// JSON escapes an emoji as two halves, which YAML does not know. No line moves: a string of JSON holds no line end.
+/// Rewrites JSON strings without surrogate pair escapes, which YAML does not support. Line numbers stay the same,
+/// because a JSON string cannot span lines.
 fn with_plain_strings(mut json: &str) -> Option<String> {
     let mut plain = String::new();
     while let Some((before, rest)) = json.find('"').map(|at| json.split_at(at)) {
@@ -149,7 +153,7 @@ struct Builder<'a> {
     parser: Parser<'a, StrInput<'a>>,
     dialect: Dialect,
     lines_before: usize,
-    /// Of what was read last.
+    /// The column of the last event that was read.
     column: usize,
     /// The scalar that was read last is `<<` without quotes.
     is_merge_key: bool,
@@ -192,7 +196,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// `None` at the end of a list or map.
+    /// Parses the next node. Returns `None` at the end of a list or map.
     fn node(&mut self, depth: usize) -> Result<Option<Node>, Objection> {
         let (event, span) = self.next()?;
         let line = self.lines_before + span.start.line();
@@ -200,7 +204,7 @@ impl<'a> Builder<'a> {
         let (shape, anchor, tag) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 last_line = self.lines_before + span.end.line();
-                // A block ends in front of the next line that is indented less.
+                // A block scalar's span reaches into the next, less indented line, which is not part of it.
                 if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded)
                     && span.end.col() < span.start.col()
                 {
@@ -291,7 +295,7 @@ impl<'a> Builder<'a> {
     }
 
     fn members(&mut self, depth: usize, last_line: &mut usize) -> Result<Vec<Node>, Objection> {
-        // Each with whether a merge key brought it. Such a value is meant to be overridden.
+        // The flag says whether an entry came from a merge key (`<<`). Such an entry may be overridden.
         let mut members: BTreeMap<String, (Node, bool)> = BTreeMap::new();
         while let Some(key) = self.node(depth)? {
             let is_merge = self.is_merge_key;
@@ -320,7 +324,7 @@ impl<'a> Builder<'a> {
 
     /// Decides whether a key may be given a second time.
     fn repeated(&mut self, earlier: &Node, later: &Node) -> Result<(), Objection> {
-        // Two objects that lack the `---` or `-` between them: the first job would be lost.
+        // If the `---` or `-` between two objects is missing, their keys repeat, and the first job would be lost.
         let is_job = |node: &Node| node.holds("schedule") || node.holds("ScheduleExpression");
         let loses_job = earlier.children.iter().any(is_job);
         if !loses_job && earlier.json() == later.json() {
@@ -337,7 +341,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// The members that a merge key brings. Of several maps, the first one that has a key counts.
+/// Returns the entries that a merge key (`<<`) adds. If several maps have the same key, the first wins.
 fn merged(value: Node) -> Result<Vec<Node>, Objection> {
     let wrong = value.objection("must be a map or a list of maps, such as *name or [*one, *two]");
     let maps = match value.shape {

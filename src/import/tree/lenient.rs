@@ -1,12 +1,14 @@
-//! Rewrites the YAML 1.1 that `kubectl` accepts into the stricter YAML 1.2 that the parser requires.
+//! Rewrites the YAML 1.1 that `kubectl` accepts into the stricter YAML 1.2 that the parser requires. It is used only
+//! for text that the parser rejected.
 //!
-//! Callers: `tree::build`, only for text that the parser rejected. The main difference is that `kubectl` ignores the
-//! indentation of lines inside quotes and brackets. Invariant: no line moves, so errors keep their line numbers.
+//! The main difference is that `kubectl` ignores the indentation of lines inside quotes and brackets.
+//!
+//! Invariant: no line moves, so errors keep their line numbers.
 
 use punctual_base::text::MARK;
 
 const BLANKS: [char; 2] = [' ', '\t'];
-/// A collection that begins further right is not indented again: every line of it would grow by that much.
+/// A collection that starts beyond this column is not re-indented, because each of its lines would grow by that much.
 const INDENT_MAX: usize = 200;
 
 pub(super) fn to_strict(text: &str) -> String {
@@ -62,13 +64,13 @@ impl Rewriter<'_> {
         true
     }
 
-    /// Copies the rest of the line, with its end.
+    /// Copies the rest of the line, including the newline.
     fn end_line(&mut self) {
         self.copy_until(|c| c == '\n');
         self.copy(1);
     }
 
-    /// A line outside quotes, brackets and multi-line values.
+    /// Rewrites a line that starts outside quotes, brackets and multi-line values.
     fn line(&mut self) {
         // Files that were joined with `cat` each bring their own byte order mark.
         self.replace(MARK, "");
@@ -112,7 +114,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// The rest of the line. A comment needs a space in front of it.
+    /// Copies the rest of the line, adding the space that YAML 1.2 requires before a comment.
     fn comment(&mut self) {
         if self.rest.starts_with('#') && self.out.ends_with(|c: char| !c.is_whitespace()) {
             self.out.push(' ');
@@ -130,7 +132,8 @@ impl Rewriter<'_> {
         (what == ":").then_some(end)
     }
 
-    /// The further lines of a block or of an unquoted value, in which quotes and brackets are ordinary text.
+    /// Copies the continuation lines of a block scalar or unquoted value, in which quotes and brackets are ordinary
+    /// text.
     fn continued(&mut self) {
         while !self.rest.is_empty() && !is_document_marker(self.rest) {
             let is_blank = self.rest.trim_start_matches(' ').starts_with('\n');
@@ -150,7 +153,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// From the opening quote to the closing one. A doubled `'` is passed as two quoted pieces.
+    /// Copies a quoted string, indenting its continuation lines. An escaped `''` is treated as two adjacent strings.
     fn quoted(&mut self, quote: char) {
         self.copy(1);
         loop {
@@ -171,7 +174,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// From the opening bracket to the closing one.
+    /// Copies a `[…]` or `{…}` collection, indenting its continuation lines.
     fn bracketed(&mut self) {
         // Inside an unquoted value, a quote is ordinary text.
         let (mut depth, mut is_plain) = (0_usize, false);

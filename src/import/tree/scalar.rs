@@ -1,12 +1,10 @@
-//! What a YAML scalar means, and how text is quoted so that it reads back unchanged.
-//!
-//! Callers: `tree::build`; `manifests` and `cli::control::export` for [`quote`].
+//! Converts YAML scalars to JSON values, and quotes values so that YAML reads them back unchanged.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-/// An unquoted scalar of a manifest: only `null`, `true`, `false` and the numbers of JSON are not text.
+/// Parses an unquoted scalar in a manifest. It is a string unless it is `null`, `true`, `false` or a JSON number.
 pub(super) fn of_manifest(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
@@ -69,7 +67,8 @@ pub(super) fn tagged(tag: &str, text: &str) -> Option<Value> {
     }
 }
 
-/// A value as JSON on one line, which is YAML too: characters that JSON allows in a string and YAML does not are escaped.
+/// Formats a value as one line of JSON that is also valid YAML. It escapes the characters that only JSON allows in
+/// strings.
 #[must_use]
 pub fn quote(value: &Value) -> String {
     let mut quoted = String::new();
