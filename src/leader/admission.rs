@@ -1,12 +1,13 @@
-//! Who is next: across tenants, inside limits, around what is paused.
+//! Chooses which ready jobs a worker gets next. It shares each queue fairly among tenants, and skips jobs that a limit
+//! or pause blocks, so that the state machine will accept the grants.
 //!
-//! Purpose: pick ready items for a worker so that apply will grant them. Callers: the office.
 //! Invariants:
-//! 1. Across tenants of a queue: least leased work per weight first; ties by virtual time (each pick costs 1 / weight,
-//!    which is deficit round robin with a quantum of one). With `priority_first`, priority is outer.
-//! 2. Blocked work is parked as a whole at what holds it: a tenant or queue that cannot take a lease now has no seat, and
-//!    a paused kind or a full key no place in its lines, until something frees it or its time comes.
-//! 3. Grants under way count as leases, so that one limit is not spent twice. Apply checks everything again.
+//! 1. Within a queue, the tenant with the fewest leases per weight goes first. Virtual time breaks ties: each pick
+//!    costs 1 / weight, which is deficit round robin with a quantum of one. With `priority_first`, priority comes
+//!    before both.
+//! 2. Blocked work is skipped as a group. A blocked tenant, queue, kind or concurrency key is not considered again
+//!    until an event or a timer unblocks it.
+//! 3. Grants in flight count as leases, so that no slot is used twice. The state machine checks everything again.
 
 mod gates;
 mod holds;
@@ -24,12 +25,13 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::resident::Resident;
 
-/// Cost of one lease at weight 1, in the units of ratios and virtual time.
+/// Fixed-point scale for fair queueing: the cost of one lease at weight 1.
 const UNIT: u64 = 1 << 20;
-/// How long to leave alone what apply refused for a reason that the leader did not foresee.
+/// How long to skip a queue or tenant after the state machine unexpectedly rejected a grant for it.
 const SURPRISE: Millis = Millis(100);
 
-/// Place in the order of a queue's tenants: rank, leased per weight, virtual time, tenant.
+/// Sort key that decides which tenant of a queue is served next: priority rank, leases per weight, virtual time,
+/// tenant.
 type Seat = (u64, u64, u64, TenantNo);
 
 #[derive(Debug, Default)]
@@ -37,7 +39,7 @@ struct Sharer {
     line: Line,
     seat: Option<Seat>,
     leased: u64,
-    /// Those of `leased` whose end is reported and not yet applied.
+    /// Executions counted in `leased` whose lease has been reported as ended, although the report is not applied yet.
     ending: BTreeSet<ExecutionId>,
     spent: u64,
     weight: u64,
@@ -50,13 +52,13 @@ struct QueueLines {
     seats: BTreeSet<Seat>,
     priority_first: bool,
     granting: u64,
-    /// [`Admission::picks`] after its latest pick.
+    /// The value of [`Admission::picks`] when a job was last picked from this queue.
     last_pick: u64,
     spent: u64,
     shut_until: Option<Timestamp>,
-    /// Tenants whose line wants a page.
+    /// Tenants whose ready queue needs another page from the store.
     hungry: BTreeSet<TenantNo>,
-    /// Lines being read.
+    /// Number of page reads in progress.
     reading: usize,
 }
 
@@ -69,18 +71,18 @@ enum Wake {
 
 pub use slots::SlotShares;
 
-/// What a claim asks of one queue.
+/// The filter and remaining budget of a claim while jobs are picked for it.
 #[derive(Debug)]
 pub struct Want<'a> {
-    /// What the worker takes.
+    /// Selects the jobs that the worker accepts.
     pub filter: &'a Filter,
     /// Leases still wanted.
     pub max: usize,
     /// Payload bytes still allowed.
     pub bytes: u64,
-    /// Nothing was picked for the claim yet: the first lease is given whatever its size.
+    /// Whether no job has been picked for the claim yet. The first job may exceed the byte limit.
     pub first: bool,
-    /// `None`: any tenant may use all slots of the worker.
+    /// Each tenant's share of the worker's slots. With `None`, any tenant may use all slots.
     pub shares: Option<SlotShares>,
 }
 
@@ -88,10 +90,10 @@ pub struct Want<'a> {
 pub struct Admission {
     queues: BTreeMap<QueueNo, QueueLines>,
     tenant_granting: BTreeMap<TenantNo, u64>,
-    /// Queues in which a tenant has no seat because of its own gate.
+    /// For each tenant, the queues in which its own pause or limit blocks it.
     gated: BTreeMap<TenantNo, BTreeSet<QueueNo>>,
     tenant_shut_until: BTreeMap<TenantNo, Timestamp>,
-    /// Queues in which a concurrency key holds work of its tenant.
+    /// For each concurrency key, the queues in which it blocks jobs.
     key_holds: BTreeMap<(TenantNo, String), BTreeSet<QueueNo>>,
     wakes: BTreeSet<(Timestamp, Wake)>,
     picked: Picked,
@@ -102,7 +104,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Opens every line that has something ready or leased, by the counters. Nothing is read yet.
+    /// Creates an in-memory ready queue for each queue and tenant with ready or leased jobs. Does not read the store.
     #[must_use]
     pub fn rebuild(resident: &Resident) -> Self {
         let mut new = Self::default();
@@ -110,7 +112,8 @@ impl Admission {
             if counts.ready > 0 {
                 new.open(resident, *queue, *tenant, Line::unread());
             } else if counts.leased > 0 {
-                // Opened later, it would read a count that is ahead of the ends that it is still to be told of.
+                // Track these leases from now on. If the count were read later, it could already exclude leases whose
+                // end effects are still to arrive, and those would be subtracted twice.
                 new.open(resident, *queue, *tenant, Line::empty());
             }
         }
@@ -137,7 +140,7 @@ impl Admission {
         lines.tenants.insert(tenant, sharer);
     }
 
-    /// An item became ready.
+    /// Adds a job that became ready.
     pub fn offer(&mut self, resident: &Resident, item: ReadyItem) {
         let (queue, tenant) = (item.queue, item.tenant);
         let known = self
@@ -145,20 +148,20 @@ impl Admission {
             .get(&queue)
             .is_some_and(|q| q.tenants.contains_key(&tenant));
         if !known {
-            // The line was empty, or it would be open: nothing of it is to be read.
+            // An untracked ready queue was empty until now, so there is nothing to read from the store.
             self.open(resident, queue, tenant, Line::empty());
         }
         let offer = offer_of(resident, item);
         self.with(queue, tenant, |sharer| sharer.line.offer(offer));
     }
 
-    /// An item left its line.
+    /// Removes a job that is no longer ready.
     pub fn withdraw(&mut self, queue: QueueNo, tenant: TenantNo, order: &Order) {
         self.with(queue, tenant, |sharer| sharer.line.withdraw(order));
     }
 
-    /// Picks up to `want.max` items of `queue`. What it picks counts as under way until [`Admission::granted`] or
-    /// [`Admission::refused`].
+    /// Picks up to `want.max` jobs from `queue`. They count as in flight until [`Admission::granted`] or
+    /// [`Admission::rejected`] is called.
     pub fn pick(
         &mut self,
         resident: &Resident,
@@ -285,13 +288,13 @@ impl Admission {
         lines.last_pick = self.picks;
         self.picked.add(resident, now, item);
         self.under_way.add(resident, item);
-        // Virtual time of the queue: a line that comes back starts here and cannot claim the past.
+        // Advance the queue's virtual time. A tenant that returns starts from it, and so gets no credit for being idle.
         let spent = lines.tenants.get(&item.tenant).map_or(0, |s| s.spent);
         lines.spent = lines.spent.max(spent.saturating_sub(UNIT));
         *self.tenant_granting.entry(item.tenant).or_default() += 1;
     }
 
-    /// Limits, weights, pauses or queues changed: looks again at everything. Answers all queues with work.
+    /// Re-evaluates all blocked work after limits, weights, pauses or queues changed. Returns all queues with work.
     pub fn review(&mut self, resident: &Resident) -> BTreeSet<QueueNo> {
         self.gated.clear();
         self.tenant_shut_until.clear();
@@ -317,7 +320,7 @@ impl Admission {
         self.queues.keys().copied().collect()
     }
 
-    /// Opens what was shut until `now`. Answers the queues that may serve again.
+    /// Unblocks work whose waiting time has ended by `now`. Returns the queues that may have jobs to grant again.
     pub fn wake(&mut self, now: Timestamp) -> BTreeSet<QueueNo> {
         let mut queues = BTreeSet::new();
         while self.wakes.first().is_some_and(|(at, _)| *at <= now) {
@@ -338,7 +341,7 @@ impl Admission {
         queues
     }
 
-    /// Holds the leases that it counts against those of the state, where no grant is under way.
+    /// Asserts that the leader's lease counts match the state machine's, in every queue without a grant in flight.
     #[cfg(any(test, feature = "testing"))]
     pub fn check_leased(&self, resident: &Resident) {
         for (queue, lines) in self.queues.iter().filter(|(_, lines)| lines.granting == 0) {
@@ -359,7 +362,8 @@ impl Admission {
         self.wakes.first().map(|(at, _)| *at)
     }
 
-    /// Lines of `queue` that want a page, each with what to read; their notes begin now.
+    /// Returns up to `max` page reads that the tenants of `queue` need, and starts tracking changes made during the
+    /// reads.
     pub fn pages_wanted(&mut self, queue: QueueNo, max: usize) -> Vec<(TenantNo, Wanted)> {
         let Some(lines) = self.queues.get_mut(&queue) else {
             return Vec::new();
@@ -379,7 +383,7 @@ impl Admission {
         wanted
     }
 
-    /// Whether lines of `queue` want a page, or are being read.
+    /// Whether a page read for `queue` is needed or in progress.
     #[must_use]
     pub fn is_hungry(&self, queue: QueueNo) -> bool {
         self.queues
@@ -387,7 +391,7 @@ impl Admission {
             .is_some_and(|q| !q.hungry.is_empty() || q.reading > 0)
     }
 
-    /// Merges a page.
+    /// Merges a page read from the store into the tenant's ready queue.
     pub fn page(
         &mut self,
         resident: &Resident,
@@ -409,19 +413,19 @@ impl Admission {
         self.tenant_granting.contains_key(&tenant)
     }
 
-    /// Queues of which something is ready or leased.
+    /// Queues that have ready or leased jobs.
     pub fn queues(&self) -> impl Iterator<Item = QueueNo> {
         let open = self.queues.iter().filter(|(_, q)| !q.tenants.is_empty());
         open.map(|(queue, _)| *queue)
     }
 
-    /// Whether `queue` has a tenant with a seat.
+    /// Whether `queue` has a tenant with a ready job that is not known to be blocked.
     #[must_use]
     pub fn has_work(&self, queue: QueueNo) -> bool {
         self.queues.get(&queue).is_some_and(|q| !q.seats.is_empty())
     }
 
-    /// Items, and lines, in memory.
+    /// Returns the number of jobs and the number of ready queues in memory.
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
         let lines = self.queues.values().flat_map(|q| q.tenants.values());

@@ -25,7 +25,7 @@ pub(crate) struct Chains<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) rules: &'a Rules,
     pub(crate) tenant: (TenantNo, &'a TenantId),
-    /// Calendar time. Later times are left to the rules.
+    /// The current calendar time. Later runs are not backfilled, because they will fire normally.
     pub(crate) now: Timestamp,
 }
 
@@ -75,14 +75,14 @@ impl Chains<'_> {
         self.has_result_or_is_open(run)
     }
 
-    /// Unlike a schedule's recent outcomes, the history still has the result.
+    /// Whether the run is open, or succeeded and is still in the history. Only the history stores a run's result.
     fn has_result_or_is_open(&self, (id, at): &Run) -> Result<bool, Fault> {
         let listing = Listing::of(self.replica);
         let found = listing.succeeded_or_open(self.tenant.0, id, &(*at..at.plus(Millis(1))))?;
         Ok(!found.is_empty())
     }
 
-    /// The runs of a schedule's parents that one of its runs follows.
+    /// Returns the parent schedules' runs that the given run depends on.
     fn parents(&self, (id, at): &Run) -> Result<Vec<Run>, Fault> {
         let Some((schedule, _)) = self.schedule(id)? else {
             return Ok(Vec::new());
@@ -95,7 +95,7 @@ impl Chains<'_> {
         Ok(found)
     }
 
-    /// The runs that follow `run`.
+    /// Returns the child schedules' runs that depend on `run`.
     fn children(&self, run: &Run) -> Result<Vec<Run>, Fault> {
         let followers = self.replica.resident().followers_of(self.tenant.0, &run.0);
         let mut found = Vec::new();

@@ -1,10 +1,10 @@
-//! Claims that wait for work.
+//! Indexes the claims that wait for work, so that the leader can find a claim for a job without trying all of them.
 //!
-//! Purpose: find the waiter for an item without asking all of them. Callers: the office.
 //! Invariants:
-//! 1. Claims of one queue and one filter form a line in the order of arrival; only its first is asked, since the others
-//!    would take the same. Claims of every queue form lines of their own, which are asked beside those of each queue.
-//! 2. A claim is waiting, or a grant of it is under way, or it is gone: an item goes to one waiter.
+//! 1. Claims with the same queue and filter form a list in order of arrival. Only the first is tried, because the
+//!    others accept the same jobs. Claims for all queues have separate lists, which are tried along with each queue's
+//!    own.
+//! 2. A claim is either waiting, has a grant in flight, or has ended. Each job goes to only one claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,59 +20,55 @@ use punctual_model::command::outcome::ReportResult;
 use punctual_model::lease::Lease;
 use punctual_state::resident::{LeaseKey, Resident};
 
-/// A claim as it arrives.
+/// A claim that has just arrived from a worker.
 #[derive(Debug)]
 pub struct NewClaim {
-    /// Its number, in order of arrival.
+    /// Sequence number, in order of arrival.
     pub id: u64,
-    /// What is asked.
     pub claim: Claim,
-    /// Its reports, encoded; `claim.reports` is empty.
+    /// The encoded reports, moved out of `claim.reports`.
     pub reports: Vec<Parcel>,
-    /// Leases that its reports end: execution and token.
+    /// Execution id and fencing token of each lease that the reports end.
     pub over: Vec<(ExecutionId, u64)>,
-    /// When it is answered at the latest.
+    /// Latest time for the response.
     pub deadline: Instant,
-    /// Where the answer goes.
     pub reply: Reply<Claimed>,
 }
 
 /// A claim that is being served.
 #[derive(Debug)]
 pub struct Waiter {
-    /// What is asked.
     pub claim: Claim,
-    /// What it takes.
+    /// Selects the jobs that the worker accepts.
     pub filter: Arc<Filter>,
-    /// When it is answered at the latest.
+    /// Latest time for the response.
     pub deadline: Instant,
-    /// Where the answer goes.
     pub reply: Reply<Claimed>,
-    /// Leases that its reports end.
+    /// Execution id and fencing token of each lease that the claim's reports end.
     pub over: Vec<(ExecutionId, u64)>,
-    /// Answers to its reports, once they are there.
+    /// Results of the claim's reports, once they are applied.
     pub reports: Vec<ReportResult>,
-    /// Its reports are under way: no answer before theirs.
+    /// Whether the claim's reports are in flight. The response must wait for their results.
     pub reporting: bool,
-    /// A grant of it is under way.
+    /// Whether a grant for this claim is in flight.
     pub granting: bool,
-    /// It is answered as soon as nothing of it is under way.
+    /// Whether to respond as soon as no report or grant is in flight.
     pub ending: bool,
-    /// The worker's slots in all, if each tenant gets only a share of them.
+    /// The worker's total number of slots, if each tenant gets only a share of them.
     pub shared_slots: Option<u64>,
     filter_no: u32,
     waiting: bool,
 }
 
 impl Waiter {
-    /// Whether nobody waits for the answer any more.
+    /// Whether the caller has stopped waiting for the response.
     #[must_use]
     pub fn is_gone(&self) -> bool {
         self.reply.is_closed()
     }
 
-    /// The live leases that a claim with the same worker and request id got, in the queues and tenants of this one. Both
-    /// names are the caller's choice, so they open nothing that its token does not.
+    /// Returns the live leases of an earlier claim with the same worker id and request id. The caller chooses both ids,
+    /// so the result is limited to this claim's queues and tenants, which its token may access.
     pub fn earlier_leases<'a>(
         &'a self,
         resident: &'a Resident,
@@ -91,14 +87,14 @@ impl Waiter {
     }
 }
 
-/// Claims in order of arrival, by number of their filter.
+/// Maps a filter's number to the ids of its claims, in order of arrival.
 type ByFilter = BTreeMap<u32, BTreeSet<u64>>;
 
 #[derive(Debug, Default)]
 pub struct Claims {
     by_id: BTreeMap<u64, Waiter>,
     lines: BTreeMap<QueueId, ByFilter>,
-    /// Those that ask every queue.
+    /// Waiting claims that accept jobs from any queue.
     everywhere: ByFilter,
     filters: BTreeMap<Arc<Filter>, (u32, u64)>,
     next_filter: u32,
@@ -109,7 +105,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Takes a claim in; it does not wait yet.
+    /// Registers a claim without adding it to the waiting lists. Returns its encoded reports.
     pub fn admit(&mut self, new: NewClaim) -> Vec<Parcel> {
         let claim = new.claim;
         let filter = Arc::new(Filter::of(&claim));
@@ -145,13 +141,11 @@ impl Claims {
         new.reports
     }
 
-    /// One claim.
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&Waiter> {
         self.by_id.get(&id)
     }
 
-    /// One claim, to be changed.
     pub fn get_mut(&mut self, id: u64) -> Option<&mut Waiter> {
         self.by_id.get_mut(&id)
     }
@@ -173,7 +167,7 @@ impl Claims {
             .unwrap_or_default()
     }
 
-    /// Puts a claim into the lines of its queues, at its place by arrival.
+    /// Adds a claim to the waiting lists of its queues, in order of arrival.
     pub fn wait(&mut self, id: u64) {
         let Some(waiter) = self.by_id.get_mut(&id).filter(|w| !w.waiting) else {
             return;
@@ -190,7 +184,7 @@ impl Claims {
         }
     }
 
-    /// Takes a claim out of the lines; it is still being served.
+    /// Removes a claim from the waiting lists, but keeps it registered.
     pub fn leave(&mut self, id: u64) {
         let Some(waiter) = self.by_id.get_mut(&id).filter(|w| w.waiting) else {
             return;
@@ -247,13 +241,13 @@ impl Claims {
         ids
     }
 
-    /// Lines of the claims that take work of `queue`.
+    /// The waiting lists of claims that accept jobs from `queue`.
     fn lines_for(&self, queue: &QueueId) -> impl Iterator<Item = &ByFilter> {
         let own = self.lines.get(queue).into_iter();
         own.chain(std::iter::once(&self.everywhere))
     }
 
-    /// The waiter behind `id` among those of `queue` that take the same.
+    /// Returns the next claim after `id` that waits on `queue` with the same filter.
     #[must_use]
     pub fn behind(&self, queue: &QueueId, id: u64, filter: &Filter) -> Option<u64> {
         let (no, _) = self.filters.get(filter)?;
@@ -263,13 +257,13 @@ impl Claims {
             .min()
     }
 
-    /// Whether anybody waits for work of a queue.
+    /// Whether any claim is waiting for jobs from `queue`.
     #[must_use]
     pub fn is_awaited(&self, queue: &QueueId) -> bool {
         !self.everywhere.is_empty() || self.lines.contains_key(queue)
     }
 
-    /// Takes the claims whose time is over; each is told once.
+    /// Returns the claims whose deadline has passed. Each is returned only once.
     pub fn overdue(&mut self, now: Instant) -> Vec<u64> {
         let later = self.deadlines.split_off(&(now, u64::MAX));
         let over = std::mem::replace(&mut self.deadlines, later);
@@ -285,19 +279,19 @@ impl Claims {
         }
     }
 
-    /// When the next claim's time is over.
+    /// The earliest deadline of any claim.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Claims waiting.
+    /// Number of waiting claims.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting
     }
 
-    /// Ends all of them.
+    /// Removes and returns all claims.
     pub fn drain(&mut self) -> impl Iterator<Item = Waiter> + use<> {
         std::mem::take(self).by_id.into_values()
     }

@@ -1,15 +1,15 @@
-//! The leader's stamps: what `proposed_at` and `received_at` say.
+//! Produces the leader's timestamps (`proposed_at` and `received_at`). Replicated time can never go back, so this
+//! module protects it from a wall clock that is wrong or jumps.
 //!
-//! Purpose: turn a wall clock that may be wrong, or leap, into replicated time, which cannot be taken back. Callers: the
-//! office (judges, and leaves when it has to judge again), the proposer (stamps), workers' calls (`received_at`), `api`.
 //! Invariants:
-//! 1. Stamps of one office never decrease, and never fall below replicated time.
-//! 2. The wall clock is judged when office is taken, against *trusted time*: what the last applied entry said, plus what
-//!    passed since on the monotonic clock. A leap inside an office ends the office; until then stamps do not follow it.
-//! 3. Without a word ([`StampClock::judge`]) stamps are never further ahead of trusted time than [`ClockBounds`] say.
+//! 1. Timestamps never decrease while a node leads, and never fall below replicated time.
+//! 2. A new leader checks its wall clock against *trusted time*: the last applied entry's timestamp plus the monotonic
+//!    time since then. A later jump of the wall clock ends the leadership, and timestamps ignore the jump until then.
+//! 3. Without confirmation ([`LogTimeClock::check_wall_clock`]), timestamps are never further ahead of trusted time
+//!    than [`ClockLimits`] allows.
 //!
-//! The table of who may lead, and how fast time goes then, is in ARCHITECTURE.md; `tests` hold one case for each row.
-//! Trusted time is kept as a single instant, `zero`: what it was when the monotonic clock stood at zero.
+//! ARCHITECTURE.md has the table of who may lead and which clock time then follows; `tests` has a case for each row.
+//! Trusted time is stored as one instant, `zero`: its value when the monotonic clock was at zero.
 
 mod calendar;
 
@@ -18,46 +18,46 @@ use std::sync::Arc;
 use punctual_base::canary::planted;
 use punctual_base::time::{Clock, Millis, Timestamp};
 
-/// Pause before a node gives way once more because of its clock.
+/// Minimum interval between two leadership handovers caused by this node's clock.
 const GIVE_WAY_EVERY: Millis = Millis::minutes(1);
-/// A node that has just started has not heard the others' clocks yet, and waits so long for them.
+/// How long a newly started node waits for the other nodes' clock readings.
 const EVIDENCE_WAIT: Millis = Millis::secs(3);
-/// So long after a machine has started, whatever sets its clock has done so.
+/// Time after boot by which the machine's clock is assumed to be synchronised.
 pub const SETTLED: Millis = Millis::minutes(2);
-/// Trusted time follows small steps of the wall clock so often, or those of years would add up to a leap.
+/// How often trusted time adopts small wall clock changes. Otherwise, years of drift would look like a jump.
 const FOLLOW_EVERY: Millis = Millis::days(1);
-/// Trusted time is kept anew when it differs from what was kept by more than this.
+/// Trusted time is saved again when it differs from the saved value by more than this.
 const KEEP_STEP: Millis = Millis::secs(1);
 
-/// What the other nodes' clocks say about ours.
+/// The result of comparing this node's clock with those of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerVerdict {
     /// There are no other voters.
     Alone,
     /// A majority of the cluster's clocks lies within `max_clock_skew` of ours.
     Agree,
-    /// A majority lies outside it.
+    /// A majority of the cluster's clocks differ from ours by more than `max_clock_skew`.
     Disagree,
-    /// Too few have answered lately, or they contradict each other.
+    /// Too few nodes have responded recently, or their clocks contradict each other.
     Unknown,
 }
 
-/// Evidence from the cluster's clocks; `node` implements it over the peer network.
+/// Compares this node's clock with readings from the other nodes.
 pub trait PeerClocks: Send + Sync + 'static {
-    /// Judges this node's wall clock, from measurements of the last seconds. Must not block.
+    /// Compares `wall` with the other nodes' clock readings of the last few seconds. Must not block.
     fn judge(&self, wall: Timestamp) -> PeerVerdict;
 }
 
-/// Trusted time over a restart of the process; `node` keeps it in the data directory.
+/// Persists trusted time across process restarts. The `node` crate stores it in the data directory.
 pub trait KeptClock: Send + Sync + 'static {
-    /// What was kept since the machine started. `None`: nothing, or the machine has started anew.
+    /// Returns the saved trusted time, or `None` if none was saved since the machine booted.
     fn zero(&self) -> Option<Timestamp>;
 
-    /// Keeps it. Blocks on the disk.
+    /// Saves trusted time. Blocks on the disk.
     fn keep(&self, zero: Timestamp);
 }
 
-/// Keeps nothing: each start counts as one of the machine.
+/// Saves nothing, so every process start looks like a reboot.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NothingKept;
 
@@ -72,43 +72,45 @@ impl KeptClock for NothingKept {
 /// How far a wall clock may be off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockBounds {
-    /// `max_clock_skew`: from the others' clocks, and how far it may step inside an office.
+    /// `max_clock_skew`: the maximum difference from other nodes' clocks, and the maximum step while leading.
     pub skew: Millis,
-    /// `max_clock_leap`: from trusted time without anybody's word.
+    /// `max_clock_leap`: the maximum difference from trusted time that needs no confirmation.
     pub leap: Millis,
 }
 
-/// What a node that was elected does about its clock.
+/// The decision that a newly elected node makes after checking its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It takes office.
+    /// Become the leader.
     Leads,
-    /// It asks again in a moment: the others' clocks are not known yet.
+    /// Check again shortly, because the other nodes' clocks are not known yet.
     Waits,
-    /// It hands over to another node, whose clock may be better.
+    /// Hand leadership to another node, whose clock may be better.
     GivesWay,
 }
 
-/// By what time goes, for people.
+/// The status of the leader's clock, as shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockState {
-    /// Time follows the wall clock; else the monotonic one, until somebody vouches for the wall clock.
+    /// Whether cluster time follows the wall clock. If not, it follows the monotonic clock until the wall clock is
+    /// confirmed.
     pub accepted: bool,
-    /// How far the wall clock is ahead of the time that counts; negative: behind.
+    /// How far the wall clock is ahead of cluster time. Negative if it is behind.
     pub ahead_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Rate {
-    /// Out of office: stamps decide nothing.
+    /// The node is not leading, so its timestamps have no effect.
     Idle,
-    /// After the wall clock, which showed `zero` at monotonic zero when office was taken. While it is behind the stamps,
-    /// these go at half speed: from where, since when.
+    /// Timestamps follow the wall clock. `zero` is its value at monotonic zero, measured when leadership began. While
+    /// the wall clock is behind, timestamps advance at half speed; `behind` holds the timestamp and monotonic time when
+    /// that began.
     Wall {
         zero: Timestamp,
         behind: Option<(Timestamp, Millis)>,
     },
-    /// After the monotonic clock.
+    /// Timestamps follow the monotonic clock.
     Monotonic { from: Timestamp, since: Millis },
 }
 
@@ -117,28 +119,28 @@ pub struct StampClock {
     peers: Arc<dyn PeerClocks>,
     bounds: ClockBounds,
     begun: Millis,
-    /// `None` until anything is known.
+    /// Trusted time when the monotonic clock was at zero, or `None` if not yet known.
     zero: Option<Timestamp>,
-    /// The last `zero` that was handed out to be kept.
+    /// The value of `zero` that was last returned for saving.
     kept: Option<Timestamp>,
     /// When `zero` last followed the wall clock.
     followed: Millis,
-    /// The machine has started since `zero` was kept, and the wall clock was not accepted yet.
+    /// Whether the machine has rebooted since `zero` was saved, and the wall clock has not been accepted since.
     is_new_boot: bool,
-    /// The wall clock at monotonic zero that an operator vouches for.
+    /// The wall clock that an operator confirmed, as its value at monotonic zero.
     told: Option<Timestamp>,
     gave_way: Option<Millis>,
-    /// Replicated time when it was looked at last.
+    /// The most recently observed replicated time.
     seen: Option<Timestamp>,
     rate: Rate,
     last: Timestamp,
-    /// Milliseconds of the last leap that somebody vouched for.
+    /// Size of the last confirmed clock jump, in milliseconds.
     leap: Option<i64>,
     calendar: calendar::Calendar,
 }
 
 impl StampClock {
-    /// A clock out of office. `kept`: trusted time of earlier starts.
+    /// Creates the clock of a node that is not leading yet. `kept` is the trusted time saved by an earlier process.
     #[must_use]
     pub fn new(
         clock: Arc<dyn Clock>,
@@ -166,14 +168,14 @@ impl StampClock {
         }
     }
 
-    /// Learns from replicated time and from the other clocks; a follower does so all the time, so that it knows what to
-    /// expect of its own wall clock should it ever lead.
+    /// Updates trusted time from replicated time and the other nodes' clocks. Followers call this regularly, so that
+    /// they can check their wall clock if they are elected.
     pub fn observe(&mut self, replicated: Timestamp) {
         let (wall, now) = (self.wall(), self.clock.monotonic());
         if self.peers.judge(self.shown(wall)) == PeerVerdict::Agree {
             self.trust(wall.minus(now), now);
         }
-        // The first look finds an entry of unknown age, which says less than what was kept.
+        // The first observed entry has an unknown age, so the saved trusted time is more reliable.
         let is_news = match self.seen.replace(replicated) {
             Some(seen) => replicated > seen,
             None => self.zero.is_none(),
@@ -186,10 +188,10 @@ impl StampClock {
         self.last = self.last.max(replicated);
     }
 
-    /// Judges the wall clock for a term of office that goes on from replicated time.
+    /// Checks the wall clock after an election, and decides whether to lead. Timestamps continue from `replicated`.
     pub fn take_office(&mut self, replicated: Timestamp) -> Standing {
         if self.calendar.steady.is_none() {
-            // A manual clock begins where the log ends.
+            // A manual (development) clock starts at the log's last timestamp.
             self.clock.move_to(self.shown(replicated));
         }
         if !has_begun(replicated) {
@@ -228,7 +230,7 @@ impl StampClock {
         Standing::Leads
     }
 
-    /// Makes sure that no later stamp is below replicated time.
+    /// Ensures that no later timestamp is below replicated time.
     pub fn raise(&mut self, replicated: Timestamp) {
         self.clock.move_to(self.shown(replicated));
         if replicated <= self.stamp() {
@@ -243,19 +245,18 @@ impl StampClock {
         }
     }
 
-    /// Milliseconds of a leap that was accepted since the last call.
+    /// Returns the size in milliseconds of a clock jump that was accepted since the last call.
     pub fn take_leap(&mut self) -> Option<i64> {
         self.leap.take()
     }
 
-    /// Ends the term of office.
     pub fn leave_office(&mut self) {
         self.rate = Rate::Idle;
-        // What this node stamped itself tells it nothing new.
+        // This node's own timestamps must not count as evidence about its clock.
         self.seen = Some(self.last);
     }
 
-    /// Whether the office has to end, because the wall clock would be judged otherwise now, or has leapt.
+    /// Whether leadership must end, because the wall clock has jumped or its check now gives a different result.
     pub fn is_outdated(&mut self) -> bool {
         let (wall, now) = (self.wall(), self.clock.monotonic());
         let (accepted, verdict) = self.judge(wall, now);
@@ -270,16 +271,16 @@ impl StampClock {
         }
     }
 
-    /// Whether stamps may follow the wall clock. Whoever vouches for it moves trusted time to it: a majority of the
-    /// cluster's clocks; an operator; and for a node without others the start of the machine, once its clock had time to
-    /// be set.
+    /// Checks whether timestamps may follow the wall clock. A confirmation also moves trusted time to the wall clock.
+    /// It can come from a majority of the cluster's clocks, from an operator, or, on a single node, from a reboot once
+    /// the clock has had time to synchronise.
     fn judge(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
         let zero = wall.minus(now);
         let verdict = self.peers.judge(self.shown(wall));
         let is_told = self
             .told
             .is_some_and(|told| is_near(told, self.shown(zero), self.bounds.skew));
-        // That the machine was off explains why its clock is ahead of what is known, not why it is behind.
+        // Downtime can explain a clock that is ahead of trusted time, but not one that is behind.
         let has_settled = verdict == PeerVerdict::Alone
             && self.is_new_boot
             && now >= SETTLED
@@ -324,12 +325,12 @@ impl StampClock {
             .is_none_or(|at| elapsed(now, at) >= GIVE_WAY_EVERY)
     }
 
-    /// An operator vouches for the wall clock as it is now.
+    /// Records that an operator confirmed the wall clock's current value.
     pub fn accept(&mut self) {
         self.told = Some(self.clock.wall().minus(self.clock.monotonic()));
     }
 
-    /// Trusted time, if it should be kept for the next start.
+    /// Returns trusted time if it has changed enough to be saved again.
     pub fn to_keep(&mut self) -> Option<Timestamp> {
         let zero = self.zero?;
         if self.kept.is_some_and(|kept| is_near(kept, zero, KEEP_STEP)) {
@@ -339,7 +340,7 @@ impl StampClock {
         self.kept
     }
 
-    /// By what time goes, and how far the wall clock is from it.
+    /// Returns which clock cluster time follows, and how far the wall clock differs from cluster time.
     pub fn state(&mut self) -> ClockState {
         let now = self.stamp();
         ClockState {
@@ -348,15 +349,15 @@ impl StampClock {
         }
     }
 
-    /// Up to when history may be removed: never beyond what is trusted by more than the bound, even if replicated time
-    /// was led further once.
+    /// The current time for the purpose of deleting history. It exceeds trusted time by at most `max_clock_leap`, even
+    /// if replicated time has jumped further.
     pub fn retained_until(&mut self) -> Timestamp {
         let now = self.clock.monotonic();
         let bound = self.trusted(now).plus(self.bounds.leap);
         self.stamp().min(bound)
     }
 
-    /// The next stamp.
+    /// Returns the next timestamp.
     pub fn stamp(&mut self) -> Timestamp {
         let (wall, now) = (self.wall(), self.clock.monotonic());
         let last = self.last;
@@ -375,14 +376,14 @@ impl StampClock {
     }
 }
 
-/// Whether the cluster's time has begun. It does with the first command of a caller, not with the first start: a machine may
-/// begin with a wrong clock and set it seconds later.
+/// Whether replicated time has started. It starts with the first client command rather than at startup, because a
+/// machine may boot with a wrong clock and correct it seconds later.
 #[must_use]
 pub fn has_begun(replicated: Timestamp) -> bool {
     replicated > Timestamp::EPOCH
 }
 
-/// How old replicated time is at `wall`.
+/// How far replicated time is behind `wall`.
 #[must_use]
 pub fn age(replicated: Timestamp, wall: Timestamp) -> Millis {
     match has_begun(replicated) {
@@ -391,7 +392,8 @@ pub fn age(replicated: Timestamp, wall: Timestamp) -> Millis {
     }
 }
 
-/// The stamp after `last`: the wall clock's time, or at half speed until that is met.
+/// Returns the timestamp after `last`. This is the wall clock's time, unless the wall clock is behind: then timestamps
+/// advance at half speed until it catches up.
 fn follow(
     wall: Timestamp,
     now: Millis,

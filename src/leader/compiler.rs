@@ -1,8 +1,8 @@
-//! Compiles rules with the replicated calendars and zone data.
+//! Compiles schedule rules with the replicated calendars and time zone data. Each version of a calendar or time zone
+//! release is expanded once and shared by all rules.
 //!
-//! Purpose: each version of a calendar or a release is expanded once and shared by all rules. Callers: `rules`, `replanning`,
-//! `api`. Invariant: an expansion is found by the address of what it was made from. A revision would not do: a dry run
-//! makes those that real writes make later.
+//! Invariant: the cache is keyed by the source's memory address. A revision would be ambiguous, because a dry run uses
+//! the same revisions as later real writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -16,10 +16,10 @@ use punctual_calendar::{CalendarDays, Compiled, ZoneData};
 use punctual_model::almanac::{Almanac, CalendarVersion, ZonesVersion};
 use punctual_model::schedule::Schedule;
 
-/// Expansions kept: two versions of every calendar.
+/// Maximum number of cached expansions: enough for two versions of every calendar.
 const EXPANDED_MAX: usize = 2 * punctual_base::limits::CALENDARS.longest();
 
-/// By address, which the weak pointer keeps from being used again.
+/// Cache keyed by the source's address. The weak pointer prevents that address from being reused.
 type Expanded<S, T> = Mutex<BTreeMap<usize, (Weak<S>, T)>>;
 
 #[derive(Debug, Default)]
@@ -46,11 +46,11 @@ impl Compiler {
         self.days(almanac.versions(tenant, name).first()?)
     }
 
-    /// The rule of a schedule as it read at `basis`, or by the oldest versions that are kept. `almanac` must not have been
-    /// read before the schedule.
+    /// Compiles a schedule's rule with the calendars and time zones of revision `basis`, or with the oldest retained
+    /// versions. The calendar data must be read after the schedule, or together with it.
     ///
     /// # Errors
-    /// In words, when a zone or a calendar is missing.
+    /// Returns a message if a time zone or calendar is missing.
     pub fn stored(
         &self,
         almanac: &Almanac,

@@ -1,13 +1,12 @@
-//! The near part of the due index in memory, and reading it ahead from the store.
+//! Keeps the next few minutes of the due index in memory, and reads further entries ahead from the store.
 //!
-//! Purpose: know what becomes due in the next minutes without touching the rest. Callers: the office.
 //! Invariants:
-//! 1. Every stored entry of a level earlier than [`DueIndex::loaded_until`] is in memory, or at or past its tenant's
-//!    spill, or in a page that is being read. The bound is raised before the page's snapshot is taken, and effects arm
-//!    what lies below it: an entry written meanwhile is seen by one of the two.
-//! 2. Arming is idempotent: an entry is its own identity (level, time, tenant, kind, id).
-//! 3. At most [`DueIndex::tenant_max`] entries of a tenant are held, and those are its earliest: past that the reader
-//!    keeps a cursor for it (its spill) and goes on from there when the tenant's entries have been worked off.
+//! 1. Every stored entry earlier than its level's [`DueIndex::loaded_until`] is in memory, at or after its tenant's
+//!    spill cursor, or in a page that is being read. That time is raised before the page's snapshot is taken, and
+//!    effects add entries before it. So either the page or an effect delivers an entry that is written meanwhile.
+//! 2. Adding an entry is idempotent. Its level, time, tenant, kind and id identify it.
+//! 3. Memory holds only a tenant's earliest entries, up to [`DueIndex::tenant_max`]. A *spill cursor* marks where the
+//!    rest begin. Reading resumes there once the entries in memory have been processed.
 
 mod scan;
 
@@ -22,28 +21,28 @@ use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
 pub use scan::{PAGE_ENTRIES, Page, Scan};
 
-/// How far ahead the index is read; below the wheel's horizon.
+/// How far ahead the index is read. Must be within the timing wheel's range.
 pub const AHEAD: Millis = Millis::minutes(5);
-/// When less than this is read ahead, more is.
+/// Reading resumes when the loaded entries reach less than this far ahead.
 pub const AHEAD_LOW: Millis = Millis::minutes(4);
-/// Entries of a tenant in memory at most.
+/// Maximum number of entries in memory for one tenant.
 const TENANT_MAX: usize = 50_000;
-/// Entries of a tenant that are allowed in any case.
+/// Number of entries that each tenant may always have in memory.
 const TENANT_MIN: usize = 500;
-/// Entries over all tenants that the bound for each aims at.
+/// Target for the total number of entries in memory. Each tenant's limit is derived from it.
 const TOTAL_MAX: usize = 1_000_000;
-/// While memory holds fewer entries than this, a tenant may exceed its share. Reading a burst in small parts is slow, because
-/// each read begins at the burst's time and walks over the deletes of all that has fired.
+/// While memory holds fewer entries than this, a tenant may exceed its share. Reading a burst in small parts is slow,
+/// because each read starts at the burst's time and scans the tombstones of the entries that have fired.
 const SPARE_BELOW: usize = TOTAL_MAX / 4;
 
-/// Spills looked at in one step.
+/// Maximum number of spill cursors that one call of `begin_refill` checks.
 const SPILLS_STEP: usize = 16;
 
 #[derive(Debug)]
 enum Armed {
-    /// In the wheel.
+    /// The entry is waiting in the timing wheel.
     Waiting(Key),
-    /// Handed out; `again`: written anew under the same key meanwhile.
+    /// The entry is due and being processed. `again` is set if the same key was written again meanwhile.
     InHand { again: bool },
 }
 
@@ -54,17 +53,17 @@ pub struct DueIndex {
     wheel: Wheel<Arc<DueEntry>>,
     tenants: BTreeMap<TenantNo, Held>,
     len: usize,
-    /// Occurrences in hand, by time.
+    /// Number of occurrences being processed, by due time.
     occurrences: BTreeMap<Timestamp, usize>,
     loaded_until: [Timestamp; Level::ALL.len()],
     spills: BTreeMap<(TenantNo, Level), Timestamp>,
-    /// After which spill to look next.
+    /// The spill cursor that was checked last. Cursors are checked round-robin.
     spill_turn: (TenantNo, Level),
     tenant_max: usize,
 }
 
 impl DueIndex {
-    /// An index of which nothing is read; `watermarks`: no live entry of a level is earlier.
+    /// Creates an index with nothing loaded. No stored entry is earlier than its level's watermark.
     #[must_use]
     pub fn new(now: Timestamp, watermarks: [Timestamp; Level::ALL.len()], tick: Millis) -> Self {
         Self {
@@ -79,14 +78,14 @@ impl DueIndex {
         }
     }
 
-    /// The same with another bound a tenant, for tests.
+    /// Overrides the limit on entries per tenant.
     #[cfg(test)]
     pub(crate) fn with_tenant_max(mut self, max: usize) -> Self {
         self.tenant_max = max;
         self
     }
 
-    /// Entries of one tenant that may be held now.
+    /// The current limit on entries in memory for one tenant.
     #[must_use]
     pub fn tenant_max(&self) -> usize {
         let fair = TOTAL_MAX / self.tenants.len().max(1);
@@ -94,25 +93,24 @@ impl DueIndex {
         self.tenant_max.min(fair.max(spare).max(TENANT_MIN))
     }
 
-    /// Entries in memory.
+    /// Number of entries in memory.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it holds nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Tenants and levels with more than is held.
+    /// Number of tenant and level pairs whose entries do not all fit in memory.
     #[must_use]
     pub fn spill_count(&self) -> usize {
         self.spills.len()
     }
 
-    /// Up to where `level` is read.
+    /// The time up to which the entries of `level` are loaded.
     #[must_use]
     pub fn loaded_until(&self, level: Level) -> Timestamp {
         self.loaded_until
@@ -128,7 +126,8 @@ impl DueIndex {
         self.loaded_until.iter().any(|until| *until < wanted)
     }
 
-    /// Raises the bounds to `now` + [`AHEAD`] and says what to read. Take snapshots only after this call.
+    /// Extends the loaded range to `now` + [`AHEAD`], and returns the scans to run. Take snapshots only after this
+    /// call.
     pub fn begin_fill(&mut self, now: Timestamp) -> Vec<Scan> {
         let to = now.plus(AHEAD);
         let mut scans = Vec::new();
@@ -143,14 +142,14 @@ impl DueIndex {
         scans
     }
 
-    /// Forgets how far it was read: the next fill reads again from the watermarks (effects were lost).
+    /// Makes the next fill read again from the watermarks. Used after effects were lost.
     pub fn distrust(&mut self, watermarks: [Timestamp; Level::ALL.len()]) {
         self.loaded_until = watermarks;
         self.spills.clear();
     }
 
-    /// Looks at some of the tenants that spilled for one that has worked off enough to read on, or that holds later
-    /// entries than those it spilled. Answers what to read; take the snapshot only after this call.
+    /// Looks for a tenant whose entries did not all fit in memory, and that now has free space or holds entries later
+    /// than those left out. Returns the scan to run. Take the snapshot only after this call.
     pub fn begin_refill(&mut self) -> Option<Scan> {
         for _ in 0..SPILLS_STEP.min(self.spills.len()) {
             let after = (Bound::Excluded(self.spill_turn), Bound::Unbounded);
@@ -178,14 +177,14 @@ impl DueIndex {
         None
     }
 
-    /// Whether the rest of a tenant's scan, read up to `last`, is of no use: the tenant is full up to there.
+    /// Whether a tenant's scan can stop at `last`, because no further entries of the tenant fit in memory.
     #[must_use]
     pub fn is_spilled(&self, scan: &Scan, last: Option<Timestamp>) -> bool {
         let spill = scan.tenant.and_then(|t| self.spills.get(&(t, scan.level)));
         spill.zip(last).is_some_and(|(from, last)| *from <= last)
     }
 
-    /// Arms an entry that an effect or a page told of. Later ones than what is read are left to a later page.
+    /// Sets a timer for the entry. Entries beyond the loaded range are ignored, because a later scan will find them.
     pub fn arm(&mut self, entry: DueEntry) {
         let level = entry.key.level;
         let (tenant, at) = (entry.tenant, entry.key.at);
@@ -226,7 +225,7 @@ impl DueIndex {
         *from = at.min(*from);
     }
 
-    /// Forgets an entry that left the index before its time.
+    /// Cancels the timer of an entry that was deleted before it was due.
     pub fn disarm(&mut self, entry: &DueEntry) {
         let armed = self
             .tenants
@@ -238,7 +237,7 @@ impl DueIndex {
         }
     }
 
-    /// Hands out what is due; each stays in hand until [`DueIndex::done`].
+    /// Returns the entries that are due. Each stays in progress until [`DueIndex::done`] is called.
     pub fn advance(&mut self, now: Timestamp) -> Vec<Arc<DueEntry>> {
         let mut due = Vec::new();
         self.wheel.advance(now, &mut due);
@@ -254,7 +253,7 @@ impl DueIndex {
         due
     }
 
-    /// An entry in hand was dealt with: it is out of the store, or was never worth keeping.
+    /// Finishes an entry that was in progress, after it was deleted from the store or found to be obsolete.
     pub fn done(&mut self, entry: &DueEntry) {
         let armed = self
             .tenants
@@ -270,7 +269,7 @@ impl DueIndex {
         }
     }
 
-    /// Time of the oldest occurrence that was handed out and is not decided.
+    /// Due time of the oldest occurrence that is still being processed.
     #[must_use]
     pub fn oldest_occurrence(&self) -> Option<Timestamp> {
         self.occurrences.first_key_value().map(|(at, _)| *at)
@@ -313,7 +312,8 @@ impl DueIndex {
         self.wheel.next_at()
     }
 
-    /// How high the watermark of `level` may be at most, as far as memory knows; the store is asked before it moves.
+    /// The highest watermark of `level` that the entries in memory allow. The store is checked too before the watermark
+    /// moves.
     #[must_use]
     pub fn floor(&self, level: Level) -> Timestamp {
         let mut floor = self.loaded_until(level);
@@ -353,7 +353,7 @@ fn last_waiting(held: &Held) -> Option<Arc<DueEntry>> {
             bound_of(level, Timestamp::MAX),
         );
         let range = (Bound::Included(&from), Bound::Included(&to));
-        // In-hand entries are the earliest: the last one of a level tells whether any waits.
+        // Entries in progress come first, so if any entry of a level is waiting, its last one is.
         let of_level = held.range::<DueEntry, _>(range).next_back();
         if let Some((entry, Armed::Waiting(_))) = of_level
             && last.is_none_or(|l| entry.key.at > l.key.at)

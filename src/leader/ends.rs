@@ -1,11 +1,10 @@
-//! How work ends, counted by queue.
+//! Counts the outcomes of attempts, executions and occurrences for each queue. These metrics let operators alert on
+//! dead letters, lost leases and skipped occurrences.
 //!
-//! Purpose: whoever is paged for dead letters, lost leases or skipped occurrences finds them here. Callers: the apply
-//! thread counts (through the sink of effects) and the office what retention removed; [`crate::Leader::figures`] reads.
 //! Invariants:
-//! 1. A log entry is counted once in the cluster: by the process that proposed it, when it applies it. So a change of
-//!    leader doubles nothing. What is lost is what a process had not applied, or not shown, when it died.
-//! 2. At most [`QUEUES_MAX`] queues have series of their own; the others are counted together.
+//! 1. A log entry is counted only by the process that proposed it, when it applies the entry. So a leader change counts
+//!    nothing twice. If a process dies, counts that it had not yet applied or exported are lost.
+//! 2. At most [`QUEUES_MAX`] queues have their own series. The others are counted together.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +17,9 @@ use punctual_model::schedule::SkipReason;
 use punctual_state::resident::Resident;
 use punctual_store::log::Position;
 
-/// Queues with series of their own in `/metrics`.
+/// Maximum number of queues with their own series in `/metrics`.
 pub const QUEUES_MAX: usize = 100;
-/// The label of everything without series of its own. No queue or tenant can be called so.
+/// The label value for all queues and tenants without their own series. It is not a valid queue or tenant name.
 pub const OTHER: &str = "_other";
 
 const FINAL: [ExecutionState; 4] = [
@@ -30,22 +29,22 @@ const FINAL: [ExecutionState; 4] = [
     ExecutionState::Cancelled,
 ];
 
-/// A way in which work ends.
+/// An outcome that the metrics count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// An attempt did.
+    /// An attempt ended.
     Attempt(AttemptOutcome),
-    /// An attempt was spent, and another one follows.
+    /// An attempt failed and will be retried.
     Retry,
-    /// An execution did.
+    /// An execution reached a final state.
     Final(ExecutionState, FinalReason),
-    /// An occurrence became no execution.
+    /// An occurrence was skipped.
     Skip(SkipReason),
-    /// A final execution left history.
+    /// A finished execution was deleted from the history.
     Removal(ExecutionState),
 }
 
-/// What is shown as 0 before it happens.
+/// Outcomes whose series are exported as 0 before they first occur.
 const EXPECTED: [End; 33] = {
     use AttemptOutcome as Attempt;
     use ExecutionState as State;
@@ -105,7 +104,7 @@ impl End {
     }
 }
 
-/// Ends of one queue.
+/// The outcome counts of one queue.
 type Counts = BTreeMap<End, u64>;
 
 fn none_yet() -> Counts {
@@ -115,16 +114,16 @@ fn none_yet() -> Counts {
 #[derive(Debug)]
 pub struct Ends {
     node: u64,
-    /// The first term in which this process took office.
+    /// The first term in which this process was leader.
     since: Option<u64>,
     queues: BTreeMap<QueueNo, Counts>,
     others: Counts,
-    /// By the place of a state in [`FINAL`]; `None`: pairs without room, or whose queue is gone.
+    /// Finished executions per queue and tenant, indexed like [`FINAL`]. The key `None` collects deleted pairs and
+    /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
 }
 
 impl Ends {
-    /// Nothing has ended yet on `node`.
     #[must_use]
     pub fn new(node: u64) -> Self {
         Self {
@@ -136,13 +135,13 @@ impl Ends {
         }
     }
 
-    /// This process is about to propose in `term`. Entries of earlier terms are those of others, or of a former
-    /// process of this node, which has counted them.
+    /// Call before proposing in `term`. Entries before this process's first term are not counted, because another
+    /// process proposed and counted them.
     pub fn begin(&mut self, term: u64) {
         self.since.get_or_insert(term);
     }
 
-    /// Counts what the effects of an applied entry say.
+    /// Counts the outcomes in the effects of an applied entry.
     pub fn take(&mut self, entry: Position, effects: &[Effect]) {
         let is_own = entry.leader == self.node && self.since.is_some_and(|t| t <= entry.term);
         if !is_own {
@@ -184,7 +183,6 @@ impl Ends {
         }
     }
 
-    /// Counts ends in a queue.
     pub fn add(&mut self, queue: QueueNo, end: End, count: u64) {
         let value = self.of(queue).entry(end).or_default();
         *value = value.saturating_add(count);
@@ -198,7 +196,7 @@ impl Ends {
         }
     }
 
-    /// Final states by queue and tenant.
+    /// Returns the metrics for finished executions by queue, tenant and state.
     pub fn list_pairs(&mut self, resident: &Resident) -> Vec<Figure> {
         let names = |pair: Option<(QueueNo, TenantNo)>| {
             let (queue, tenant) = pair?;
@@ -223,7 +221,7 @@ impl Ends {
         all
     }
 
-    /// The counts of a queue, which has its own while there is room.
+    /// Returns the queue's own counts, or the shared counts if the series limit is reached.
     fn of(&mut self, queue: QueueNo) -> &mut Counts {
         let has_room = self.queues.len() < QUEUES_MAX;
         if has_room || self.queues.contains_key(&queue) {
@@ -233,7 +231,7 @@ impl Ends {
         }
     }
 
-    /// Every count; those of deleted queues go to the others, so that no sum ever falls.
+    /// Returns all counts as metrics. Counts of deleted queues move to [`OTHER`], so that totals never decrease.
     pub fn list(&mut self, resident: &Resident) -> Vec<Figure> {
         let is_deleted = |no: &QueueNo, _: &mut Counts| !resident.queues.contains_key(no);
         for (_, counts) in self.queues.extract_if(.., is_deleted) {

@@ -1,10 +1,9 @@
-//! When live leases end by themselves.
+//! Keeps an in-memory timer for each lease's deadline. The stored lease remains the source of truth.
 //!
-//! Purpose: a volatile wheel over lease deadlines; the lease row stays the truth. Callers: the office.
 //! Invariants:
-//! 1. A renewal does not move the timer: when it fires, the lease is looked at, and watched again if it lives on. So
-//!    renewals cost nothing here, and nothing expires early.
-//! 2. An earlier end than the one watched moves the timer at once.
+//! 1. A renewal does not move the timer. When the timer fires, the leader checks the lease and sets a new timer if it
+//!    is still valid. So renewals cost nothing here, and no lease expires early.
+//! 2. A deadline earlier than the timer moves the timer immediately.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -44,19 +43,17 @@ impl Expiry {
         new
     }
 
-    /// Leases watched.
     #[must_use]
     pub fn len(&self) -> usize {
         self.watched.len()
     }
 
-    /// Whether none is watched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.watched.is_empty()
     }
 
-    /// Watches a lease until `ends_at`, at the latest.
+    /// Ensures that the lease's timer fires no later than `ends_at`.
     pub fn watch(&mut self, lease: LeaseKey, token: u64, ends_at: Timestamp) {
         let entry = self.watched.entry(lease.clone());
         if let Entry::Occupied(watched) = &entry {
@@ -71,7 +68,7 @@ impl Expiry {
         entry.insert_entry(Watched { token, at, key });
     }
 
-    /// A lease ended.
+    /// Cancels the timer of a lease that ended.
     pub fn forget(&mut self, lease: &LeaseKey, token: u64) {
         if let Entry::Occupied(watched) = self.watched.entry(lease.clone())
             && watched.get().token == token

@@ -1,13 +1,12 @@
-//! A queue that is fair over tenants.
+//! Provides a queue that serves tenants round-robin, so that one tenant's backlog of due work cannot delay the others.
 //!
-//! Purpose: a million due things of one tenant never delay ten of another. Callers: the office's firing.
-//! Invariant: each tenant's things come out in the order they went in; tenants take turns.
+//! Invariant: each tenant's items come out in the order in which they went in.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use punctual_base::ids::TenantNo;
 
-/// Things that one tenant gets out in its turn.
+/// Maximum number of items taken from one tenant per turn.
 const TURN: usize = 10;
 
 #[derive(Debug)]
@@ -28,19 +27,17 @@ impl<T> Default for FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    /// Things in it.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Adds at the end of its tenant's lane.
+    /// Appends an item to its tenant's queue.
     pub fn push(&mut self, tenant: TenantNo, item: T) {
         let lane = self.lanes.entry(tenant).or_default();
         if lane.is_empty() {
@@ -50,7 +47,7 @@ impl<T> FairQueue<T> {
         self.len += 1;
     }
 
-    /// Takes up to `max` things, tenants in turn.
+    /// Removes up to `max` items, visiting tenants round-robin.
     pub fn take(&mut self, max: usize) -> Vec<T> {
         let mut taken = Vec::with_capacity(max.min(self.len));
         while taken.len() < max {

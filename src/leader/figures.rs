@@ -1,8 +1,8 @@
-//! The leader's table of metrics, and what is counted for it.
+//! Defines the leader's metrics and stores their values. Metrics without labels are atomics in an array, so updates are
+//! cheap.
 //!
-//! Purpose: count what happens without slowing it down: plain figures are atomics at a fixed place. Callers: office and
-//! apply thread write, [`crate::Leader::figures`] reads. Invariant: the number of series is bounded
-//! ([`PAIRS_MAX`], [`crate::ends::QUEUES_MAX`]); what does not fit is counted together.
+//! Invariant: the number of series is limited by [`PAIRS_MAX`] and [`crate::outcome_metrics::QUEUES_MAX`]. Further
+//! queues and tenants are counted together.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use punctual_base::width;
 use punctual_model::command::outcome::GroupEvent;
 use punctual_state::resident::Resident;
 
-/// Pairs of queue and tenant with their own series.
+/// Maximum number of queue and tenant pairs with their own series.
 pub const PAIRS_MAX: usize = 200;
 /// Upper bounds of the lateness buckets, in seconds.
 const BOUNDS: [f64; 12] = [
@@ -27,8 +27,8 @@ const BOUNDS: [f64; 12] = [
 ];
 
 crate::metrics! {
-    /// Metrics of the leader. Counters are kept by every node, of what it did while it led; gauges are those of the
-    /// present leader.
+    /// The leader's metrics. Every node exports counters for the periods when it led. Only the current leader exports
+    /// gauges.
     LeaderMetric {
         OldestDue: Gauge "oldest_due_age_seconds" Seconds []
             "How long the oldest due occurrence has been waiting to be fired or skipped."
@@ -129,10 +129,9 @@ crate::metrics! {
 
 #[derive(Debug)]
 pub struct Board {
-    /// By place in the table; seconds are held as milliseconds. Rows with labels stay 0.
+    /// Values indexed by [`LeaderMetric`], with durations in milliseconds. Metrics with labels stay 0 here.
     plain: [AtomicU64; LeaderMetric::ALL.len()],
     lateness: Mutex<Lateness>,
-    /// How work ends.
     pub ends: Mutex<Ends>,
     pub hour: Mutex<Hour>,
     /// Due time of the oldest occurrence that waits.
@@ -146,7 +145,6 @@ struct Lateness {
 }
 
 impl Board {
-    /// Of `node`; nothing has happened yet.
     #[must_use]
     pub fn new(node: u64) -> Self {
         Self {
@@ -191,7 +189,7 @@ impl Board {
         }
     }
 
-    /// Counts the lateness of a first lease.
+    /// Records how long after its due time an execution was first leased.
     pub fn late(&self, queue: QueueNo, tenant: TenantNo, by: Millis) {
         let mut lateness = self.lateness.lock();
         let pair = (queue, tenant);
@@ -206,7 +204,7 @@ impl Board {
         histogram.observe(by.to_duration().as_secs_f64());
     }
 
-    /// Everything; gauges only when `leads`, since those of a former leader are stale.
+    /// Returns all metrics. Gauges are included only if `leads`, because a former leader's gauges are stale.
     #[must_use]
     pub fn list(&self, resident: &Resident, now: Timestamp, leads: bool) -> Vec<Figure> {
         let oldest = self.oldest_due.lock().map_or(0, |at| now.since(at).0);
@@ -233,7 +231,7 @@ impl Board {
 }
 
 impl Lateness {
-    /// Every series; those of deleted queues and tenants are forgotten.
+    /// Returns all series, after dropping those of deleted queues and tenants.
     fn list(&mut self, resident: &Resident) -> Vec<Figure> {
         self.pairs.retain(|(queue, tenant), _| {
             resident.queues.contains_key(queue) && resident.tenants.contains_key(tenant)

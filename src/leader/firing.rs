@@ -1,11 +1,10 @@
-//! Turning what is due into commands: fair over tenants, bounded in flight, planned away from the office's task.
+//! Turns due entries into commands, fairly across tenants. Due executions are combined into a few large commands, and
+//! due schedules are read and planned in batches by background tasks.
 //!
-//! Purpose: executions whose time has come go into few large commands; schedules are read and planned in batches.
-//! Callers: the office.
 //! Invariants:
-//! 1. One command in flight for each schedule.
-//! 2. At most [`ITEMS_IN_FLIGHT`] executions and [`SCHEDULES_IN_FLIGHT`] schedules are under way, so that grants and
-//!    API calls get their turn however much is due.
+//! 1. Each schedule has at most one command in flight.
+//! 2. At most [`ITEMS_IN_FLIGHT`] executions and [`SCHEDULES_IN_FLIGHT`] schedules are in flight, so that a backlog
+//!    cannot starve grants and API requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,42 +32,42 @@ use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::replica::Replica;
 use punctual_store::{Family, keys};
 
-/// Executions under way in `ProcessDue` commands. With more, a burst becomes ready much faster than workers take it, and its
-/// rows leave the write-back buffer before they are leased.
+/// Maximum number of executions in flight in `ProcessDue` commands. With more, a burst becomes ready much faster than
+/// workers take it, and its rows leave the write-back buffer before they are leased.
 pub const ITEMS_IN_FLIGHT: usize = 500;
-/// Steps of batches under way.
+/// Maximum number of batch steps in flight.
 const BATCHES_IN_FLIGHT: usize = 2;
-/// Schedules being planned or fired.
+/// Maximum number of schedules being planned or fired at once.
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
-/// Schedules of one plan job.
+/// Maximum number of schedules that one background task plans.
 const JOB_MAX: usize = 64;
-/// Decisions about one schedule in a row. The largest gap that is caught up takes some 170.
+/// Maximum number of consecutive planning rounds for one schedule. The largest possible catch-up needs about 170.
 const TRIES_MAX: u32 = 1_000;
 
-/// A schedule's name.
+/// Identifies a schedule across tenants.
 pub type Owner = (TenantNo, ScheduleId);
 
-/// A schedule to look at.
+/// A request to check a schedule for due work.
 #[derive(Clone, Debug)]
 pub struct Task {
     pub owner: Owner,
-    /// What became due of it; `None`: somebody wants it settled.
+    /// The due entry that triggered the check, or `None` if an API request triggered it.
     pub entry: Option<Arc<DueEntry>>,
 }
 
-/// What came of looking at a schedule.
+/// The result of checking a schedule for due work.
 #[derive(Debug)]
 pub struct Plotted {
     pub task: Task,
-    /// The command to propose; `None`: nothing is due of it.
+    /// The command to propose, or `None` if nothing is due.
     pub parcel: Option<Parcel>,
 }
 
 #[derive(Debug, Default)]
 struct Busy {
-    /// Due entries that came while it was busy.
+    /// Entries that became due while the schedule was being planned or fired.
     entries: Vec<Arc<DueEntry>>,
-    /// Who waits until nothing is due of it.
+    /// Requests that wait until the schedule has no due work left.
     settlers: Vec<Reply<()>>,
     tries: u32,
 }
@@ -86,7 +85,7 @@ pub struct Firing {
 }
 
 impl Firing {
-    /// Something became due.
+    /// Queues a due entry. Returns it as an error if its schedule id is invalid.
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
             DueKind::Batch => self.batches.push(entry.tenant, entry),
@@ -110,7 +109,7 @@ impl Firing {
         Ok(())
     }
 
-    /// Whether nothing that was due waits or is under way.
+    /// Whether no due work is queued or in flight.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.backlog() == 0
@@ -121,13 +120,13 @@ impl Firing {
             && self.busy.is_empty()
     }
 
-    /// Due things that wait.
+    /// Number of queued due entries, excluding batches.
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.items.len() + self.schedules.len()
     }
 
-    /// The items of the next `ProcessDue`, if one may go.
+    /// Returns the items for the next `ProcessDue` command, if the in-flight limits allow one.
     pub fn next_items(&mut self) -> Option<Vec<Arc<DueEntry>>> {
         if !self.batches.is_empty() && self.batches_in_flight < BATCHES_IN_FLIGHT {
             self.batches_in_flight += 1;
@@ -141,7 +140,7 @@ impl Firing {
         Some(items)
     }
 
-    /// The `ProcessDue` with these items was answered.
+    /// Records that the `ProcessDue` command with these items has been applied.
     pub fn items_done(&mut self, items: &[Arc<DueEntry>]) {
         let in_flight = match items.first().map(|entry| entry.kind) {
             Some(DueKind::Batch) => &mut self.batches_in_flight,
@@ -150,7 +149,7 @@ impl Firing {
         *in_flight = in_flight.saturating_sub(items.len());
     }
 
-    /// Wants `owner` settled: `reply` is told when nothing is due of it.
+    /// Processes the schedule's due work, and responds on `reply` when none is left.
     pub fn settle(&mut self, owner: Owner, reply: Reply<()>) {
         let task = Task {
             owner: owner.clone(),
@@ -165,7 +164,7 @@ impl Firing {
         self.settling.push_back(task);
     }
 
-    /// Schedules to plan next; each is busy from now on.
+    /// Returns the schedules to plan next, and marks them as busy.
     pub fn next_tasks(&mut self) -> Vec<Task> {
         let mut tasks: Vec<Task> = Vec::new();
         while tasks.len() < JOB_MAX {
@@ -187,8 +186,8 @@ impl Firing {
         tasks
     }
 
-    /// A schedule was decided (or nothing was due). `again`: look at it once more because somebody waits for it, or
-    /// because the plan came too late. Answers entries that are dealt with.
+    /// Finishes one planning round of a schedule, and returns the due entries that are done. Another round follows if
+    /// more entries became due, or if `again` is set and a request is waiting for the schedule.
     pub fn decided(&mut self, task: Task, again: bool) -> Vec<Arc<DueEntry>> {
         let mut done: Vec<Arc<DueEntry>> = task.entry.into_iter().collect();
         let Some(busy) = self.busy.get_mut(&task.owner) else {
@@ -212,7 +211,7 @@ impl Firing {
         done
     }
 
-    /// Who waits for a schedule, for a last answer.
+    /// Removes and returns all requests that wait for a schedule, so that they can be rejected.
     pub fn drain_settlers(&mut self) -> impl Iterator<Item = Reply<()>> + use<> {
         std::mem::take(&mut self.busy)
             .into_values()
@@ -232,7 +231,7 @@ pub fn plot(
 ) -> Result<Vec<Plotted>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
     let (view, _, _) = replica.view();
-    // After the view: it must have the calendars that the rows name.
+    // Read the context after taking the view, so that it has every calendar that the rows refer to.
     let context = PlotContext::read(replica, now, &tasks);
     let name = |t: &Task| (t.owner.0, t.owner.1.clone());
     let names: Vec<Owner> = tasks.iter().map(name).collect();
@@ -261,7 +260,7 @@ pub fn plot(
     Ok(plotted)
 }
 
-/// What planning needs of the memory.
+/// The parts of the in-memory state that planning needs.
 struct PlotContext {
     corrections: Corrections,
     level: u16,
@@ -322,7 +321,8 @@ impl PlotContext {
         if let Some(retime) = planner::plan_retime(schedule, status, &rule, &self.corrections) {
             return Some(ScheduleCommand::Retime(retime));
         }
-        // Its time is checked again before it fires. The new plan makes it due again, if it still is.
+        // If a calendar or time zone changed, replan before firing. If the schedule is still due, the new plan triggers
+        // it again.
         if let Ok(Some(item)) = replan(
             &rules.compiler,
             &self.almanac,
@@ -334,7 +334,7 @@ impl PlotContext {
             return Some(ScheduleCommand::Replan(ReplanSchedules { items, through }));
         }
         if let ScheduleState::Paused(pause) = &status.state {
-            // It ended then, whenever that is noticed.
+            // Resume as of the pause's end time, even if the leader notices it late.
             let until = pause.until.filter(|until| *until <= now)?;
             let last = until.shifted(-status.offset).minus(Millis(1));
             let decision = planner::plan_resume(status, &rule, last, CatchUp::None);
@@ -351,7 +351,8 @@ impl PlotContext {
         let now = self.corrections.shown(now);
         let mut fire = planner::plan_fire(schedule, status, &rule, now, held)?;
         if !feature::PACED_CATCH_UP.is_in(self.level) {
-            // Older members do not read it. What is left is judged anew: all of it still runs.
+            // Older members cannot decode this field. The remaining occurrences are evaluated again, and all of them
+            // still run.
             fire.catching_up = None;
         }
         Some(ScheduleCommand::Fire(fire))

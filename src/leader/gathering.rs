@@ -1,35 +1,37 @@
-//! Fuller entries for callers that call again as soon as they are answered.
+//! Briefly delays a log entry, so that clients who send a new request right after each response share one entry.
 //!
-//! Purpose: an entry costs as much as a dozen small commands. Such callers fall into two groups that take turns, one in the log
-//! and one on its way back; waiting a moment for those just answered makes them one. Callers: the office.
-//! Invariants: nothing waits unless one entry has just answered [`CROWD`] callers, and then for [`WAIT`] at most; where callers
-//! do not come back, ever fewer entries wait for them.
+//! An entry costs as much as a dozen small commands. Without the delay, such clients split into two alternating groups:
+//! one is being committed while the other receives its responses.
+//!
+//! Invariants:
+//! 1. A delay only follows an entry that served at least [`CALLERS_MIN`] clients, and lasts at most [`WAIT`].
+//! 2. If the clients do not return, delays become increasingly rare.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Callers in one entry from which on they are waited for.
+/// Minimum number of clients in one entry for the next entry to wait for them.
 const CROWD: usize = 4;
-/// Commands beside which the entry's own cost hardly counts.
+/// With this many commands, an entry's fixed cost is negligible, so waiting stops.
 const FULL: usize = 32;
-/// The timer rounds it up to the next millisecond.
+/// Maximum delay. The timer rounds it up to the next millisecond.
 const WAIT: Duration = Duration::from_millis(1);
-/// Most entries between two waits that were in vain.
+/// Maximum number of entries proposed without delay after a wait timed out.
 const SHY_MAX: u32 = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
-    /// For how many commands, until when.
+    /// The current wait: the number of commands to collect, and the deadline.
     waits: Option<(usize, Instant)>,
-    /// Grows with waits in vain, and shrinks with the others.
+    /// Doubles when a wait times out, and halves when a wait succeeds.
     shy: u32,
     /// Entries until the next wait.
     skip: u32,
 }
 
 impl Gathering {
-    /// An entry has answered `callers`; its commands and those that wait are `commands`.
+    /// Records that an entry served `callers` clients. `commands` counts the entry's commands plus those queued.
     pub(crate) fn answered(&mut self, callers: usize, commands: usize) {
         self.skip = self.skip.saturating_sub(1);
         if callers >= CROWD && self.skip == 0 && self.waits.is_none() {
@@ -37,7 +39,7 @@ impl Gathering {
         }
     }
 
-    /// Whether `waiting` commands shall wait for more.
+    /// Whether to delay the next entry, given that `waiting` commands are queued.
     pub(crate) fn holds(&mut self, waiting: usize) -> bool {
         match self.waits {
             None => return false,

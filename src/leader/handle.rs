@@ -1,10 +1,9 @@
-//! The leader as the rest of the node sees it, on every node, in office or not.
+//! Provides [`Leader`], the handle through which the rest of the node uses this crate. It exists on followers too. It
+//! starts the leader's event loop, and passes requests and the state machine's effects to it.
 //!
-//! Purpose: takes what callers ask for, and what apply tells (as a [`punctual_state::replica::EffectSink`]); starts the task that
-//! follows consensus. Callers: `node` starts it; `api` calls it.
 //! Invariants:
-//! 1. Work that needs no office (encoding, waiting, reading bodies) is done in the caller's task.
-//! 2. Everything that waits in front of the office is bounded: commands, bytes, claims.
+//! 1. Encoding, waiting and reading payloads happen in the caller's task, not in the event loop.
+//! 2. The numbers of pending commands, bytes and claims are limited.
 
 mod call;
 mod clocks;
@@ -46,22 +45,21 @@ use punctual_raft::Consensus;
 use punctual_state::reader::Found;
 use punctual_state::replica::Replica;
 
-/// Longest that a claim or a result is waited for.
+/// Maximum time that a request may wait for work or for an execution's result.
 pub const WAIT_MAX: Millis = Millis::secs(60);
 
-/// Bounds of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderSettings {
     /// This node's id.
     pub node: u64,
     /// How far a wall clock may be off.
     pub clock: ClockBounds,
-    /// Commands of callers that may wait for their answer at once.
+    /// Maximum number of client commands that may wait for their outcome at once.
     pub commands_max: usize,
     pub bytes_max: usize,
-    /// Claims that may wait at once.
+    /// Maximum number of claims that may wait at once.
     pub claims_max: usize,
-    /// Log entries under way at once.
+    /// Maximum number of log entries in flight.
     pub in_flight_max: usize,
 }
 
@@ -83,25 +81,24 @@ impl LeaderSettings {
     }
 }
 
-/// What a leader is made of.
+/// The dependencies and settings for [`Leader::start`].
 pub struct LeaderParts {
-    /// The log.
+    /// The Raft log.
     pub consensus: Arc<dyn Consensus>,
-    /// The state. Its effects go to the leader from [`Leader::start`] on.
+    /// The replicated state. [`Leader::start`] subscribes to its effects.
     pub replica: Arc<Replica>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
-    /// What the other nodes' clocks say.
+    /// Compares this node's clock with those of the other nodes.
     pub peers: Arc<dyn PeerClocks>,
-    /// Trusted time of earlier starts.
+    /// Persists trusted time across restarts.
     pub kept_clock: Arc<dyn KeptClock>,
     /// Called when this node is elected and cannot lead.
     pub on_unfit: Box<dyn Fn() + Send + Sync>,
-    /// Bounds.
     pub settings: LeaderSettings,
 }
 
-/// What office and handle share.
+/// State shared between the [`Leader`] handle and the event loop.
 pub(super) struct Shared {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,
@@ -110,7 +107,7 @@ pub(super) struct Shared {
     pub(super) settings: LeaderSettings,
     pub(super) inbox: Inbox,
     pub(super) clock: Mutex<StampClock>,
-    /// A copy of those in the state, if there are any: asking for it never waits for apply.
+    /// A copy of the replicated clock corrections, if any, so that readers never wait for the state machine.
     corrections: Mutex<Option<Arc<Corrections>>>,
     kept_clock: Arc<dyn KeptClock>,
     pub(super) on_unfit: Box<dyn Fn() + Send + Sync>,
@@ -136,7 +133,7 @@ impl Shared {
         self.replica.resident().cluster.level()
     }
 
-    /// The command that raises it, if all members read more.
+    /// Returns a command that raises the feature level, if all members support a higher one.
     pub(super) fn raise_level(&self) -> Option<Parcel> {
         levels::raise(self.consensus.as_ref(), self.runtime.as_ref(), self.level())
     }
@@ -155,7 +152,7 @@ impl Shared {
 
 type Sent<T> = Result<oneshot::Receiver<Result<T, Unavailable>>, Unavailable>;
 
-/// Waits for an answer; a dropped sender means that the term of office ended without one.
+/// Waits for the event loop's response. A dropped sender means that leadership ended first.
 async fn answer<T>(sent: Sent<T>) -> Result<T, Unavailable> {
     sent?.await.unwrap_or(Err(Unavailable::Unknown))
 }
@@ -166,7 +163,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Starts following consensus. In office whenever this node leads; effects of `replica` go to the leader.
+    /// Starts the task that runs the event loop whenever this node is the Raft leader, and subscribes to the replica's
+    /// effects.
     #[must_use]
     pub fn start(parts: LeaderParts) -> Arc<Self> {
         let clock = StampClock::new(
@@ -210,7 +208,7 @@ impl Leader {
         })
     }
 
-    /// Makes the office believe that effects were lost.
+    /// Simulates the loss of effects.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn lose_effects(&self) {
         self.shared.inbox.lose_effects();
@@ -221,12 +219,13 @@ impl Leader {
     }
 }
 
-/// What the rest of the node asks of the leader. A call that is dropped may still be carried out; leases granted to a dropped
-/// claim are given back without spending an attempt.
+/// Requests from the rest of the node. A request whose future is dropped may still take effect. Leases granted to a
+/// dropped claim are released without using up an attempt.
 impl Leader {
-    /// Carries commands into the log (API lane), in order, several to an entry where they fit. Answers by position.
+    /// Writes commands to the log in order, at API priority, and returns their outcomes in the same order. Several
+    /// commands may share an entry.
     pub async fn submit(&self, commands: Vec<Envelope>) -> Result<Vec<Answer>, Unavailable> {
-        // Each is freed now, while it is in the cache, and not after the commit.
+        // Consume the commands here, so that each is freed while it is still in the CPU cache.
         let packed: Result<Vec<_>, _> = commands.into_iter().map(|it| Parcel::pack(&it)).collect();
         let parcels = packed.map_err(Unavailable::TooLarge)?;
         if parcels.is_empty() {
@@ -241,8 +240,8 @@ impl Leader {
         .await
     }
 
-    /// Decides what is already due of one schedule and waits for it: called before an edit, pause, resume or delete is
-    /// planned. Answers at once when nothing is due.
+    /// Fires or skips a schedule's due occurrences, and waits until that is applied. Called before an edit, pause,
+    /// resume or delete is planned. Returns immediately if nothing is due.
     pub async fn settle(&self, tenant: TenantNo, schedule: ScheduleId) -> Result<(), Unavailable> {
         let now = self.stamp();
         let next = match self.shared.replica.read().schedule(tenant, &schedule) {
@@ -264,9 +263,9 @@ impl Leader {
         answer(self.shared.send(message, receive)).await
     }
 
-    /// Resolves when everything that is due at `until` has been decided: fired, skipped, expired. The log's time must reach
-    /// `until` first. Answers when a rate or the end of a pause lets more work go. Meant for the development clock; under a
-    /// steady stream of due work it may wait for long.
+    /// Waits until log time has reached `until` and everything due by then has been fired, skipped or expired. Returns
+    /// the next time at which a rate limit or pause releases more work. Meant for the development clock: a steady
+    /// stream of due work can delay it for a long time.
     pub async fn caught_up(&self, until: Timestamp) -> Result<Option<Timestamp>, Unavailable> {
         let (reply, receive) = oneshot::channel();
         answer(self.shared.send(Message::CatchUp { until, reply }, receive)).await
@@ -305,7 +304,7 @@ impl Leader {
         self.report_as((worker, None), items).await
     }
 
-    /// Renewals and reports of one worker. Coalesced with others.
+    /// Applies one worker's renewals and reports. They may share a log entry with those of other workers.
     pub async fn report_as(
         &self,
         worker: WorkerKey,
@@ -357,7 +356,8 @@ impl Leader {
         }
     }
 
-    /// Now on the leader's replicated clock (what the next entry would be stamped), for remaining times and previews.
+    /// The current log time, which is the timestamp that the next entry would get. Used for remaining times and
+    /// previews.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         let replicated = self.shared.replica.applied_time();
@@ -366,13 +366,13 @@ impl Leader {
         clock.stamp()
     }
 
-    /// Whether this node is in office and has rebuilt.
+    /// Whether this node is the leader and has rebuilt its in-memory state.
     #[must_use]
     pub fn in_office(&self) -> bool {
         self.shared.in_office.load(Ordering::Acquire)
     }
 
-    /// Figures for metrics and status, as of now. Bounded in number.
+    /// Returns the current metric values. The number of series is limited.
     #[must_use]
     pub fn figures(&self) -> Vec<Figure> {
         let (now, clock) = (self.now(), self.clock());
@@ -394,7 +394,7 @@ impl Leader {
 }
 
 impl Shared {
-    /// Answers a message that will not be served.
+    /// Responds to a message with the error `why`, if its sender expects a response.
     pub(super) fn turn_away(&self, message: Message, why: &Unavailable) {
         fn refuse<T>(reply: Reply<T>, why: &Unavailable) {
             let _gone = reply.send(Err(why.clone()));

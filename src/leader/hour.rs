@@ -1,8 +1,7 @@
-//! The last hour, minute by minute.
+//! Records load and lateness for each minute of the last hour, so that the console and `punctual status` can show them
+//! without Prometheus. Nothing is stored, so a new leader starts empty.
 //!
-//! Purpose: the console and `punctual status` show load and lateness without a Prometheus. Callers: the office notes first
-//! leases, the sink of effects notes ends, [`crate::Leader::last_hour`] reads. Invariant: at most [`MINUTES`] minutes, each
-//! with at most eight counts for each power of two; nothing is stored, so it begins anew with each office.
+//! Invariant: memory holds at most [`MINUTES`] minutes, each with at most eight histogram buckets per power of two.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +12,14 @@ use punctual_model::execution::ExecutionState;
 const MINUTES: i64 = 60;
 const MINUTE_MS: i64 = 60_000;
 
-/// What happened in a span of time.
+/// Execution outcomes and lateness during a period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
     pub succeeded: u64,
     /// Dead-lettered or expired.
     pub failed: u64,
     pub skipped: u64,
-    /// First leases by their lateness in milliseconds, rounded up to four binary digits.
+    /// Histogram of lateness at the first lease. Keys are milliseconds, rounded up to four significant bits.
     late: BTreeMap<u64, u64>,
 }
 
@@ -31,7 +30,7 @@ impl Activity {
         self.late.values().sum()
     }
 
-    /// The lateness that `percent` of the started ones did not exceed; zero when there are none.
+    /// The given percentile of lateness, or zero if no execution has started.
     #[must_use]
     pub fn lateness(&self, percent: u64) -> Millis {
         let mut left = (self.started() * percent).div_ceil(100);
@@ -42,7 +41,7 @@ impl Activity {
         Millis(found.map_or(0, |(ms, _)| *ms))
     }
 
-    /// Counts what happened in another span too.
+    /// Adds the counts of another period.
     pub fn join(&mut self, other: &Self) {
         self.succeeded += other.succeeded;
         self.failed += other.failed;
@@ -53,7 +52,7 @@ impl Activity {
     }
 }
 
-/// See the module. Times are those of the node's wall clock.
+/// Activity per minute of the last hour, by this node's wall clock.
 #[derive(Debug, Default)]
 pub struct Hour {
     /// The minute since 1970 in which counting began.
@@ -66,7 +65,7 @@ const fn minute_of(at: Timestamp) -> i64 {
 }
 
 impl Hour {
-    /// Nothing has happened since `now`.
+    /// Starts an empty record at `now`.
     #[must_use]
     pub const fn since(now: Timestamp) -> Self {
         Self {
@@ -84,13 +83,13 @@ impl Hour {
         self.minutes.entry(minute).or_default()
     }
 
-    /// Counts a first lease.
+    /// Records an execution's first lease and its lateness.
     pub fn start(&mut self, now: Timestamp, late: Millis) {
         let rounded = late.0 | ((1 << late.0.max(8).ilog2().saturating_sub(3)) - 1);
         *self.at(now).late.entry(rounded).or_default() += 1;
     }
 
-    /// Counts the ends among the effects of an entry.
+    /// Counts the finished executions and skipped occurrences in an entry's effects.
     pub fn take(&mut self, now: Timestamp, effects: &[Effect]) {
         let minute = self.at(now);
         for effect in effects {
@@ -109,7 +108,7 @@ impl Hour {
         }
     }
 
-    /// Each minute up to that of `now` with its beginning, oldest first, empty ones too.
+    /// Returns the start time and activity of each minute up to `now`, oldest first, including empty minutes.
     #[must_use]
     pub fn list(&self, now: Timestamp) -> Vec<(Timestamp, Activity)> {
         let last = minute_of(now);

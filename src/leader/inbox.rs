@@ -1,12 +1,11 @@
-//! What reaches the office from outside its task: calls, effects, results of jobs.
+//! Queues requests, effects and results of background tasks for the leader's event loop. The loop takes everything at
+//! once, in an order that is deterministic in the simulation.
 //!
-//! Purpose: one bounded place, emptied in one go, in an order that is the same in every run of the simulation. Callers:
-//! [`crate::Leader`] and the apply thread fill it, the office empties it.
 //! Invariants:
-//! 1. Closed (no term of office), it takes nothing: callers are told `NotLeader` at once.
-//! 2. Effects are taken before messages, so that an answer never overtakes the effects of its entry.
-//! 3. A term of office sees nothing of an earlier one: no effects, and no results of jobs that were begun then.
-//! 4. Over [`EFFECTS_MAX`] effects are dropped and that is noted: the office reads everything again.
+//! 1. While the node is not leading, the inbox is closed and callers get `NotLeader` immediately.
+//! 2. Effects are handled before messages, so that a response never overtakes the effects of its entry.
+//! 3. Effects and background results from an earlier leadership never reach a later one.
+//! 4. Effects beyond [`EFFECTS_MAX`] are dropped, and a flag tells the leader to reload its state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,21 +30,20 @@ use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Effect, ReadyItem};
 use punctual_model::command::schedules::Replan;
 
-/// Effects that may wait for the office.
+/// Maximum number of effects in the inbox.
 pub const EFFECTS_MAX: usize = 500_000;
 
-/// Where an answer goes.
+/// The channel for a request's response.
 pub type Reply<T> = oneshot::Sender<Result<T, Unavailable>>;
 
-/// One lease, as callers name it: tenant, execution, fencing token.
+/// Identifies a lease by tenant, execution and fencing token.
 pub type LeaseName = (TenantNo, ExecutionId, u64);
 
-/// A page of a ready line.
+/// A page of one tenant's ready queue, read from the store.
 #[derive(Debug)]
 pub struct LinePage {
     pub queue: QueueNo,
     pub tenant: TenantNo,
-    /// What was read.
     pub page: page::Page,
 }
 
@@ -53,92 +51,86 @@ pub struct LinePage {
 pub enum Message {
     /// API commands.
     Submit {
-        /// Encoded, in order.
         parcels: Vec<Parcel>,
-        /// Where the answers go.
         reply: Reply<Vec<Answer>>,
     },
     Claim(Box<NewClaim>),
-    /// The caller of a claim is gone.
+    /// The worker that sent this claim has disconnected.
     HangUp(u64),
-    /// A claim was answered, but nobody took the answer.
+    /// Leases were granted, but the worker disconnected before it received them.
     Undelivered {
         worker: WorkerId,
-        /// What was granted.
         leases: Vec<LeaseName>,
     },
     /// Renewals and reports.
     Report {
-        /// Encoded.
         parcels: Vec<Parcel>,
-        /// Where the results go.
         reply: Reply<Reported>,
     },
-    /// Decides what is due of a schedule.
+    /// Asks the leader to fire or skip a schedule's due occurrences.
     Settle {
         tenant: TenantNo,
         schedule: ScheduleId,
-        /// Where the end is told.
         reply: Reply<()>,
     },
-    /// Tells when everything due at `until` is decided.
+    /// Asks for a response once everything due by `until` has been processed.
     CatchUp {
         until: Timestamp,
-        /// Where it is told, with the next time at which a gate opens.
+        /// Receives the next time at which a rate limit or pause releases more work.
         reply: Reply<Option<Timestamp>>,
     },
-    /// A worker was told to claim no more: its polls end.
+    /// A worker is draining, so its waiting claims must end.
     Drain(WorkerKey),
     /// A worker signs off.
     SignOff {
         worker: WorkerId,
         /// The tenants and queues whose leases are released.
         scope: LeaseScope,
-        /// Where the count goes.
+        /// Receives the number of released leases.
         reply: Reply<u32>,
     },
     /// A page of the due index.
     DuePage(Page),
     /// The rows of a burst were read ahead.
     BurstRead,
-    /// Pages of lines, and which reading of all lines they belong to.
+    /// Pages of ready queues, with the value of `queue_generation` when the read started.
     LinePages(u64, Vec<LinePage>),
-    /// Executions parked at a concurrency key, for workers that wait.
+    /// Executions that are parked at a concurrency key and that a waiting worker can run.
     Parked(Vec<ReadyItem>),
     /// Schedules were planned.
     Planned(Vec<Plotted>),
-    /// A step of replanning was read.
+    /// A background task has computed the next batch of new schedule plans.
     Replanned(Pass, Vec<Replan>),
-    /// The next step of an operation was read; `None`: it has none now.
+    /// The next step of a bulk operation, or `None` if it has nothing to do now.
     Step(OperationId, Option<StepOperation>),
-    /// A sweep is through.
+    /// A cleanup scan has finished.
     Swept(Swept),
-    /// A job could not read the store.
+    /// A background task could not read the store.
     Failed(Fault),
 }
 
 #[derive(Debug, Default)]
 struct State {
     open: bool,
-    /// Counts the terms of office.
+    /// Increases each time that this node becomes leader.
     office: u64,
     messages: VecDeque<Message>,
     effects: Vec<Effect>,
     overflowed: bool,
 }
 
-/// What was in the inbox.
+/// Everything taken from the inbox in one call.
 #[derive(Debug, Default)]
 pub struct Mail {
-    /// In the order of their entries.
+    /// Effects in log order.
     pub effects: Vec<Effect>,
     /// In the order of arrival.
     pub messages: VecDeque<Message>,
-    /// Effects were dropped since the last time.
+    /// Whether effects were dropped since the inbox was last emptied.
     pub overflowed: bool,
 }
 
-/// See the module. Clones share it.
+/// The event loop's input queue. Clones share the same queue.
 #[derive(Clone, Debug, Default)]
 pub struct Inbox {
     state: Arc<Mutex<State>>,
@@ -146,7 +138,7 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Opens it, empty.
+    /// Clears the inbox and starts accepting messages.
     pub fn open(&self) {
         let mut state = self.state.lock();
         *state = State {
@@ -156,7 +148,7 @@ impl Inbox {
         };
     }
 
-    /// Drops the effects of entries that the office has read from the state itself, and keeps the messages.
+    /// Drops queued effects, because the state that the leader has just read already includes them. Keeps the messages.
     pub fn forget_effects(&self) {
         if planted("effects_replayed_twice") {
             return;
@@ -166,13 +158,13 @@ impl Inbox {
         state.overflowed = false;
     }
 
-    /// The present term of office, for [`Inbox::push_result`].
+    /// Identifies the current period of leadership, for [`Inbox::push_result`].
     #[must_use]
     pub fn office(&self) -> u64 {
         self.state.lock().office
     }
 
-    /// Adds the result of a job that was begun in the term of office `office`; drops it when that is over.
+    /// Adds the result of a background task, unless the leadership in which the task started has ended.
     pub fn push_result(&self, office: u64, message: Message) {
         let mut state = self.state.lock();
         if !state.open || (state.office != office && !planted("page_of_an_old_office")) {
@@ -183,17 +175,17 @@ impl Inbox {
         self.notify.notify_one();
     }
 
-    /// Closes it and hands out what was in it.
+    /// Closes the inbox and returns its contents.
     pub fn close(&self) -> Mail {
         let mut state = self.state.lock();
         state.open = false;
         take(&mut state)
     }
 
-    /// Adds a message; gives it back when closed.
+    /// Adds a message.
     ///
     /// # Errors
-    /// The message, when there is no term of office.
+    /// Returns the message if the inbox is closed because this node is not leading.
     pub fn push(&self, message: Message) -> Result<(), Box<Message>> {
         let mut state = self.state.lock();
         if !state.open {
@@ -205,8 +197,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds effects; drops them when closed or over the bound. Wakes nobody: in a term of office every entry that is
-    /// applied is the office's own, and its answer, which comes right after, does.
+    /// Adds effects, or drops them if the inbox is closed or full. There is no need to wake the event loop: it proposed
+    /// the entry, so the result that follows wakes it.
     pub fn deliver(&self, effects: Vec<Effect>) {
         let mut state = self.state.lock();
         if !state.open {
@@ -225,7 +217,6 @@ impl Inbox {
         self.notify.notify_one();
     }
 
-    /// Takes everything.
     #[must_use]
     pub fn take(&self) -> Mail {
         take(&mut self.state.lock())

@@ -9,7 +9,7 @@ use punctual_model::label_index::{AdvanceLabelIndex, LabelIndex};
 use punctual_state::resident::Resident;
 use tokio::time::Instant;
 
-/// Pause between steps, which leaves most of the log to other work.
+/// Pause between steps, which leaves most of the log's throughput to other work.
 const BETWEEN_STEPS: Duration = Duration::from_millis(10);
 /// How often to look for a pass when there is none, and when to repeat a step that had no effect.
 const IDLE: Duration = Duration::from_secs(1);

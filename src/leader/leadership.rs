@@ -1,18 +1,20 @@
-//! One term of leadership: the task that owns all in-memory state of the leader.
+//! Runs the leader's event loop, a single task that owns all of the leader's in-memory state.
 //!
-//! [`follow`] waits until this node is the Raft leader, rebuilds that state from the store, and runs the event loop until
-//! leadership ends. Every waiting request then gets a response.
+//! [`follow`] waits until this node is the Raft leader, rebuilds that state from the store, and runs the event loop
+//! until leadership ends. Every waiting request then gets a response.
+//!
 //! Invariants:
-//! 1. Nothing is proposed in a term before its `TakeOffice` is applied here; every earlier entry is applied by then.
+//! 1. Nothing is proposed in a term before its first command, `TakeOffice`, is applied here. Every earlier entry is
+//!    applied by then.
 //! 2. One task owns all parts, so they need no locks, and the same order of events gives the same commands.
-//! 3. An outcome is handled after the effects of its entry; entries are handled in log order.
+//! 3. An outcome is handled after the effects of its entry. Entries are handled in log order.
 //! 4. No lease expires while leadership is being renewed (after a stall or a slow commit).
 //!
 //! ```text
 //! follower ──elected──► starting ──applied──► rebuilding ──► leading ──other term, fault, clock──► follower
 //! ```
-//! [`Leadership`] only routes events: `intake` routes requests and effects, and `answers` routes outcomes. Each of its parts
-//! has its own module and state, and shares nothing with the others but the [`Term`]. Tests: `leader::tests`.
+//! [`Leadership`] only routes events: `dispatch` routes requests and effects, and `outcomes` routes outcomes. Each of
+//! its parts has its own module and state, and shares only the [`TermContext`] with the others.
 
 mod answers;
 mod bulk;
@@ -52,31 +54,30 @@ use punctual_model::command::outcome::Outcome;
 use punctual_raft::Committed;
 use punctual_state::replica::BatchAnswer;
 
-/// The loop looks at clock and leadership at least this often.
+/// Maximum interval between the event loop's checks of the clock and of leadership.
 const BEAT: Duration = Duration::from_millis(250);
-/// A leader that has not ticked or committed for so long renews its office before it expires anything.
+/// If the event loop or a commit stalls for this long, the leader extends all leases before it expires any.
 const STALL: Millis = Millis::secs(1);
-/// A leader that no majority has confirmed for so long leaves office: others have elected one, or soon will, and whoever
-/// waits here is told so instead of waiting for the network. Far above an election time-out, so that a busy machine keeps
-/// its office.
+/// The leader steps down if no majority has acknowledged it for this long, so that waiting requests fail instead of
+/// hanging while the others elect a new leader. Much longer than an election timeout, so that a busy node stays leader.
 const QUORUM_LOST: Millis = Millis::secs(2);
-/// Pause before office is tried again in a term that it could not be held in.
+/// Delay before the node tries to lead again in the same Raft term.
 const RETRY: Duration = Duration::from_millis(200);
-/// How often a follower looks at the log's time and at the other clocks.
+/// How often a follower samples log time and the other nodes' clocks.
 const OBSERVE: Duration = Duration::from_secs(1);
 
-/// Why a term of office ended.
+/// The reason why this node stopped leading.
 #[derive(Debug)]
 enum Ended {
-    /// Another term, another leader, or no majority.
+    /// The term or the leader changed, the majority was lost, or the clock must be checked again.
     Deposed,
-    /// This node cannot lead, in words; it asks another one to.
+    /// This node cannot lead for the given reason, and hands leadership over.
     Unfit(String),
-    /// Raft has stopped here.
+    /// Raft has stopped on this node.
     Stopping,
 }
 
-/// Follows consensus for the life of the node, holding office whenever this node leads.
+/// Watches Raft for the life of the node, and runs the event loop whenever this node is the leader.
 pub(super) async fn follow(shared: Arc<Shared>) {
     loop {
         let status = shared.consensus.status();
@@ -103,12 +104,13 @@ pub(super) async fn follow(shared: Arc<Shared>) {
                 let _moved = shared.consensus.transfer_leader(None).await;
             }
         }
-        // The same term may go on (a lost answer, a fault that passes): not in a hot loop.
+        // After a lost response or a transient fault, this node may still be the Raft leader. Avoid retrying in a hot
+        // loop.
         tokio::time::sleep(RETRY).await;
     }
 }
 
-/// Takes office in `term`, holds it as long as possible, and answers everybody at its end.
+/// Leads in `term` for as long as possible, then rejects all pending requests.
 async fn hold(shared: &Arc<Shared>, term: u64) -> Ended {
     shared.inbox.open();
     shared.workers.lock().clear();
@@ -138,7 +140,7 @@ async fn hold(shared: &Arc<Shared>, term: u64) -> Ended {
     ended
 }
 
-/// Token, outcomes and log time of a committed batch.
+/// Returns the log index, outcomes and log time of a committed batch.
 fn outcomes_of(committed: Committed) -> Result<(u64, Vec<Outcome>, Timestamp), Fault> {
     let answer = committed
         .answer
@@ -169,7 +171,8 @@ struct Leadership {
 impl Leadership {
     fn rebuild(shared: &Arc<Shared>, number: u64) -> Result<Self, Fault> {
         let resident = shared.replica.resident();
-        // Entries of the former leader that were applied since the inbox opened: the state has them.
+        // The previous leader's entries may have been applied since the inbox opened. The state already reflects their
+        // effects.
         shared.inbox.forget_effects();
         start::check_zones(shared, &resident)?;
         let term = Term::new(shared, number, &resident);
@@ -195,11 +198,11 @@ impl Leadership {
         })
     }
 
-    /// The loop. Answers why it ended.
+    /// Runs the event loop, and returns the reason why it ended.
     async fn lead(&mut self) -> Ended {
         let shared = Arc::clone(&self.term.shared);
         let mut changed = shared.consensus.changed(shared.consensus.status().revision);
-        // What changed before that is seen here, what changes later through it.
+        // Check once after subscribing, because `changed` only reports later changes.
         self.term.ended = self.is_deposed();
         loop {
             self.watch();
@@ -221,7 +224,7 @@ impl Leadership {
                     changed = shared.consensus.changed(revision);
                     self.term.ended = self.is_deposed();
                 }
-                // Calls come in bursts: those whose tasks are ready now shall be in the same entry as the first.
+                // Requests arrive in bursts. Yield, so that other runnable tasks can add theirs to the same log entry.
                 () = shared.inbox.added() => tokio::task::yield_now().await,
                 () = tokio::time::sleep_until(wake) => {}
             }
@@ -236,7 +239,7 @@ impl Leadership {
         (!status.is_leader() || status.term != self.term.number).then_some(Ended::Deposed)
     }
 
-    /// One look at the clock and at everything that hangs on it.
+    /// Reads the clock and runs all time-driven work.
     fn beat(&mut self) {
         let clock = self.term.shared.runtime.clock();
         let monotonic = clock.monotonic();
@@ -253,7 +256,8 @@ impl Leadership {
         self.show_gauges();
     }
 
-    /// Whether this node may go on leading, four times a second. Before the mail: the process may have stood still.
+    /// Checks four times per second whether this node may keep leading. Runs before the inbox is read, because the
+    /// process may have been suspended.
     fn watch(&mut self) {
         let now = Instant::now();
         if now < self.next_look {
@@ -264,20 +268,20 @@ impl Leadership {
         self.watch_quorum();
     }
 
-    /// The clock is judged when office is taken, and only then.
+    /// Ends leadership if the clock must be checked again, which only happens when leadership starts.
     fn watch_clock(&mut self) {
         if self.term.shared.clock.lock().is_outdated() {
             tracing::warn!(
                 "the leader is reinitialising to compare its wall clock with the other nodes' clocks again"
             );
             self.term.ended = Some(Ended::Deposed);
-            // Trusted time may stand at a leap that the next office makes a correction of.
+            // Do not save trusted time now. It may include a jump that the next leader turns into a clock correction.
             return;
         }
         self.term.shared.keep_clock();
     }
 
-    /// Raft itself goes on leading without a majority until it hears of a new term.
+    /// Steps down if the majority is lost. Raft alone would keep leading until it sees a new term.
     fn watch_quorum(&mut self) {
         let age = self.term.shared.consensus.status().quorum_ack_age_ms;
         if let Some(age) = age.filter(|age| *age > QUORUM_LOST.0) {
@@ -289,7 +293,7 @@ impl Leadership {
         }
     }
 
-    /// Starts what reads the store.
+    /// Starts the background tasks that read the store.
     fn start_jobs(&mut self) {
         self.claims.read_lines(&self.term);
         self.claims.search_parked(&self.term);
@@ -301,7 +305,7 @@ impl Leadership {
             .step_operations(&self.term, self.scheduler.backlog());
     }
 
-    /// Answers those who wait until what is due is decided.
+    /// Responds to the requests that wait for all due work to be processed.
     fn notify_caught_up(&mut self) {
         if self.catching_up.is_empty() || !self.has_caught_up() {
             return;
@@ -331,7 +335,7 @@ impl Leadership {
             && self.term.lanes.is_empty()
     }
 
-    /// When the loop must look again although nothing arrives.
+    /// When the event loop must run next if no message arrives.
     fn next_wake(&self) -> Instant {
         let now = Instant::now();
         let mut wake = now + BEAT;
@@ -359,12 +363,12 @@ impl Leadership {
         wake.max(now)
     }
 
-    /// How long until the stamps reach `at`; at least a millisecond, since clocks are cut to whole ones.
+    /// Time until log time reaches `at`. At least one millisecond, because clocks are truncated to milliseconds.
     fn until(&self, at: Timestamp) -> std::time::Duration {
         at.since(self.term.now).max(Millis(1)).to_duration()
     }
 
-    /// Everything that waits is told that the term is over.
+    /// Fails all pending requests when leadership ends.
     fn leave(&mut self, ended: &Ended) {
         let not_leader = match ended {
             Ended::Stopping => Unavailable::Stopping,
@@ -382,7 +386,7 @@ impl Leadership {
         }
     }
 
-    /// Counting lines takes a walk over them: not at every look.
+    /// Updates the gauges. This is throttled because it iterates over all ready queues.
     fn show_gauges(&mut self) {
         let now = Instant::now();
         if now < self.next_gauges {

@@ -1,10 +1,11 @@
-//! When the cluster may use what a new version brings: its feature level ([`punctual_base::record`]).
+//! Raises and checks the cluster's feature level ([`punctual_base::record`]), which decides when a new version's
+//! features may be used.
 //!
-//! Callers: the office, which raises the level and turns away what needs a higher one; `api`, before a dry run.
 //! Invariants:
-//! 1. The level is raised only when every member, voter or learner, has said within [`HEARD`] that it reads the new one.
-//! 2. No call is written that needs more than the level of the cluster. What the leader makes of itself uses a new field
-//!    only when the state has its level, as apply does.
+//! 1. The level rises only if every voter and learner has reported within [`REPORT_AGE_MAX`] that it supports the new
+//!    level.
+//! 2. No request that needs a higher level is written to the log. Like the state machine, the leader uses a new field
+//!    in its own commands only once the cluster has that field's level.
 
 use crate::Unavailable;
 use crate::proposer::Parcel;
@@ -15,10 +16,10 @@ use punctual_model::command::admin::{AdminCommand, RaiseLevel};
 use punctual_model::command::{Command, Envelope};
 use punctual_raft::Consensus;
 
-/// Whoever was silent for longer may come back with another version.
+/// Maximum age of a member's reported level. A node that is silent for longer may return with another version.
 const HEARD: Millis = Millis::secs(5);
 
-/// The highest level that all members read; `None` while one of them is silent. `now` is the monotonic clock.
+/// The highest level that all members support, or `None` if one has not reported recently. `now` is monotonic time.
 fn common(consensus: &dyn Consensus, now: Millis) -> Option<u16> {
     let status = consensus.status();
     let said = consensus.peer_clocks();
@@ -35,8 +36,8 @@ fn common(consensus: &dyn Consensus, now: Millis) -> Option<u16> {
         })
 }
 
-/// The command that raises the cluster above `level`, if all members read more. With it the cluster gets a number of its
-/// own, if it has none.
+/// Returns a command that raises the feature level above `level`, if all members support that. The command also gives
+/// the cluster a random id if it has none.
 pub(super) fn raise(
     consensus: &dyn Consensus,
     runtime: &dyn Runtime,
@@ -49,7 +50,7 @@ pub(super) fn raise(
     let to = common(consensus, now).filter(|to| *to > level)?;
     let command = Command::Admin(AdminCommand::RaiseLevel(RaiseLevel {
         to,
-        // Zero says that there is none.
+        // Zero is reserved for "no id".
         cluster_id: runtime.random_u64().max(1),
     }));
     match Parcel::pack(&Envelope::leader(command)) {
@@ -68,7 +69,7 @@ pub(super) fn raise(
     }
 }
 
-/// Whether a cluster of `level` may write a command that needs `needed`.
+/// Checks that a cluster at feature level `level` may write a command that requires level `needed`.
 ///
 /// # Errors
 /// [`Unavailable::TooNew`].

@@ -1,11 +1,10 @@
-//! The leader: the only place that makes things happen by themselves.
+//! The leader fires due schedules, grants and expires leases, and writes commands to the Raft log in batches. It is the
+//! only component that changes the state without a request. Other crates use it through [`Leader`].
 //!
-//! Purpose: while this node leads, take office, rebuild the wheel, the lines and the waiters from the store, fire what
-//! is due, grant leases, expire them, and carry commands into the log in batches.
-//! Callers: `api::actions` and `node`, through [`Leader`].
 //! Invariants:
-//! 1. Everything here is volatile and rebuilt from the store; losing it costs latency, never correctness.
-//! 2. It makes commands and proposes them in the term in which it took office; it never writes the store.
+//! 1. All state here is in memory, and a new leader rebuilds it from the store. Losing it costs latency, never
+//!    correctness.
+//! 2. The leader never writes the store. It only proposes commands, in the term in which it became leader.
 
 #![cfg_attr(
     test,
@@ -66,16 +65,15 @@ use punctual_model::command::outcome::{Granted, Outcome, ReportResult};
 pub use handle::{Leader, LeaderParts, LeaderSettings};
 pub use metric::Figure;
 
-/// The answer to one command.
+/// The outcome of one command, with its log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Log index (base included) of the entry that carried it: `X-Log-Index`.
+    /// Log index of the command's entry, including the base that a restore adds. Sent as `X-Log-Index`.
     pub index: u64,
-    /// What apply said.
     pub outcome: Outcome,
 }
 
-/// A worker's wish for work.
+/// A worker's request for jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub worker: WorkerId,
@@ -83,29 +81,29 @@ pub struct Claim {
     pub owner: workers::Owner,
     /// Id of the claim: a repeat within five minutes gets the same live leases.
     pub request_id: Option<String>,
-    /// Queues, in order of preference; at most 32. None: every queue.
+    /// Up to 32 queues, in order of preference. An empty list means all queues.
     pub queues: Vec<QueueId>,
-    /// Tenants whose work it may get; `None`: all.
+    /// Tenants whose jobs the worker may get. `None` means all.
     pub tenants: Option<BTreeSet<TenantNo>>,
-    /// Most leases, 1–1,000.
+    /// Maximum number of leases, from 1 to 1,000.
     pub max: u32,
-    /// Most payload bytes (the first lease is given whatever its size).
+    /// Maximum total payload size. The first lease may exceed it.
     pub max_bytes: u64,
-    /// How long to wait for work; zero: do not.
+    /// How long to wait for work. Zero returns immediately.
     pub wait: Millis,
     /// Length of each lease.
     pub lease: Millis,
-    /// Most leases that this worker may hold; `None`: no bound.
+    /// Maximum number of leases that the worker may hold. `None` means no limit.
     pub slots: Option<u32>,
     /// Each tenant gets only a share of this worker's slots.
     pub shares_slots: bool,
-    /// Handlers it has; `None`: all.
+    /// Job kinds that the worker can run. `None` means all.
     pub kinds: Option<Vec<Kind>>,
-    /// What it shows to `requires`.
+    /// The worker's labels, which are matched against a job's `requires`.
     pub labels: BTreeMap<String, String>,
-    /// Must confirm the start within this.
+    /// Time within which the worker must confirm that a job has started.
     pub start_confirmation: Option<Millis>,
-    /// Applied first, in the same log entry as the grant when one follows at once.
+    /// Reports on earlier leases. They are applied first, in the same log entry as the grant if work is available.
     pub reports: Vec<ReportItem>,
 }
 
@@ -117,58 +115,58 @@ impl Claim {
     }
 }
 
-/// The answer to a claim.
+/// The response to a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
-    /// What was granted, with the remaining time counted from `now`.
+    /// The granted leases. Their remaining time counts from `now`.
     pub leases: Vec<Granted>,
-    /// Payloads stored apart, by position in `leases`; `None`: inline.
+    /// Separately stored payloads, in the order of `leases`. `None` means that the payload is inline.
     pub bodies: Vec<Option<Vec<u8>>>,
-    /// Answers to `reports`.
+    /// Results of the claim's reports.
     pub reports: Vec<ReportResult>,
     /// The leases are those of an earlier claim with the same request id.
     pub replayed: bool,
-    /// Claim no more.
+    /// Whether the worker should stop claiming.
     pub drain: bool,
     /// How long to wait before the next claim.
     pub poll_after: Millis,
-    /// Log time of the answer.
+    /// Log time of the response.
     pub now: Timestamp,
-    /// When each lease ends unless renewed (effective deadline), by position.
+    /// When each lease ends unless it is renewed, in the order of `leases`.
     pub deadlines: Vec<Timestamp>,
 }
 
-/// Answers to a worker's report.
+/// The response to a worker's reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reported {
-    /// By item.
+    /// One result for each reported item.
     pub results: Vec<ReportResult>,
-    /// Claim no more.
+    /// Whether the worker should stop claiming.
     pub drain: bool,
     /// Log index of the entry.
     pub index: u64,
 }
 
-/// A worker seen by this leader since it took office.
+/// A worker that has contacted this node since it became leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSeen {
     pub worker: WorkerId,
-    /// The scope of its token.
+    /// The scope of the worker's token.
     pub owner: workers::Owner,
-    /// Queues of its last claim; none: every queue.
+    /// The queues of the worker's last claim. An empty list means all queues.
     pub queues: Vec<QueueId>,
-    /// First call in this term of office.
+    /// Time of the worker's first request to this leader.
     pub first_seen_at: Timestamp,
-    /// Last call.
+    /// Time of the worker's latest request.
     pub last_seen_at: Timestamp,
-    /// Live leases it holds.
+    /// Number of live leases that the worker holds.
     pub leased: u32,
-    /// Claims waiting now.
+    /// Number of the worker's claims that are waiting now.
     pub polling: u32,
-    /// Whether it has sent this leader a claim. If not, `queues` and `takes` are unknown.
+    /// Whether the worker has sent this leader a claim. If not, its queues and filter are unknown.
     pub has_claimed: bool,
-    /// Told to claim no more.
+    /// Whether the worker was told to stop claiming.
     pub draining: bool,
-    /// What its last claim took.
+    /// The filter of the worker's last claim.
     pub takes: lines::Filter,
 }

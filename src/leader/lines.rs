@@ -1,23 +1,22 @@
-//! One ready line: what one tenant has ready in one queue, by class.
+//! Caches one tenant's ready jobs in one queue, and finds the first job that a worker may run, however many blocked
+//! jobs precede it.
 //!
-//! Purpose: find the first item that a worker may take, however many stand before it that cannot go. Callers:
-//! `leader::admission`.
+//! Jobs are grouped into *classes*. No claim filter, pause or key limit distinguishes the jobs of a class, so a blocked
+//! class is skipped as a whole. The store holds all jobs in one list, ordered by priority and time. Memory holds each
+//! class's first jobs, up to a position called its *boundary*.
 //!
-//! A class is what a claim's filter, a pause or the limit of a key can tell apart: of its items all may go, or none. So
-//! what cannot go is passed by as a whole, and is counted once, not item by item. Memory holds the first items of each
-//! class; the store holds them all, in one line, ordered by priority and time.
 //! Invariants:
-//! 1. Of each class memory holds every stored item before the class's edge that is neither gone nor in a grant under way.
-//!    So the first one in memory is the first of its class, however long the line is.
-//! 2. A class that is not in memory has nothing before the line's own edge ([`crowd`]: when there are too many for memory).
-//!    So a line that was read to its end once (or
-//!    was empty when this leader first saw it) takes new kinds of work in without reading, behind whatever backlog.
-//! 3. A page is read from an edge, and moves every edge that lies in it. What happens to the line meanwhile is noted and
-//!    merged, since the page's snapshot may be older.
+//! 1. Memory holds every stored job of a class before the class's boundary, unless it was removed or is being granted.
+//!    So the first job in memory is the first of its class, however long the queue is.
+//! 2. A class that is not in memory has no job before the queue's own boundary ([`overflow`] handles too many classes).
+//!    So a queue that was read to its end, or was empty when this leader first saw it, adds new classes without any
+//!    read.
+//! 3. A page is read from a boundary, and advances every boundary inside it. Changes during the read are recorded and
+//!    merged, because the page's snapshot may predate them.
 //!
-//! What reading costs: a line is read through once after an election, when a worker asks for what is not at its head. Later
-//! on a class that runs low is read from the place of its first item that is in the store only. So a class of `n` items in a
-//! line of `N` costs `N / n` rows a grant at most, and none while its items fit into memory ([`ROOM`]).
+//! Cost: after an election, the queue is scanned once if a worker asks for jobs that are not at its head. Later, a
+//! class that runs low is read from its first uncached job. So a class of `n` jobs in a queue of `N` costs at most
+//! `N / n` rows per grant, and none while its jobs fit in memory ([`CACHE_CAPACITY`]).
 
 mod classes;
 mod crowd;
@@ -39,36 +38,35 @@ use punctual_model::command::outcome::LineValue;
 use punctual_model::execution::Labels;
 use punctual_model::policy::Preference;
 
-/// Rows that a page looks at.
+/// Initial number of rows scanned for a page.
 const PAGE: usize = 256;
-/// The same after many pages that brought nothing: each looks at four times as many as the one before, up to this.
+/// Maximum number of rows scanned for a page. Each page that adds no jobs makes the next one four times as large.
 const PAGE_MOST: usize = 65_536;
-/// Items that a line of one class holds in memory; several classes share it.
+/// Number of jobs that a ready queue caches, divided among its classes.
 const ROOM: usize = 2_048;
-/// Items that each class may hold, however many classes there are.
+/// Number of jobs that each class may cache, however many classes there are.
 const ROOM_LEAST: usize = 8;
-/// Changes noted while a page is being read; with more of them the page is read again.
+/// Maximum number of changes recorded during a page read. With more, the page is read again.
 const NOTES_MAX: usize = 4_096;
 
-/// Place in a line: rank (9 − priority), time in the key, id.
+/// A job's position in a ready queue: rank (9 − priority), time and execution id.
 pub type Order = (u8, Timestamp, ExecutionId);
 
-/// What holds a class back while others may go.
+/// The reason why one class of jobs is blocked while others may run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeldBy {
-    /// The pause or the brake of a kind.
+    /// A pause, throttle or circuit breaker on this job kind.
     Kind(Kind),
     /// The limits of a concurrency key.
     Key(String),
 }
 
-/// An item as it comes from the store or from apply.
+/// A ready job, read from the store or reported by the state machine.
 #[derive(Clone, Debug)]
 pub struct Offer {
     pub order: Order,
-    /// What is known of it.
     pub value: LineValue,
-    /// Its concurrency key has limits: it may be held by them alone.
+    /// Whether the job's concurrency key has limits, which can block it independently of other jobs.
     pub is_limited: bool,
 }
 
@@ -77,21 +75,21 @@ struct Class {
     kind: Kind,
     requires: Labels,
     prefers: Option<Box<Preference>>,
-    /// Priorities are told apart where waiting counts: with ageing, or with a preference.
+    /// The priority rank. Set only if waiting time matters, which is with ageing or preferred workers.
     rank: Option<u8>,
     /// A concurrency key that has limits, or had some when the class was made.
     key: Option<String>,
 }
 
-/// How far something is known: every item before it.
+/// The position up to which a stored ready queue has been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Edge {
     /// Nothing was read yet.
     #[default]
     Start,
-    /// Up to this place; `true`: with the item that stands there.
+    /// Read up to this position, inclusive if the flag is `true`.
     At(Order, bool),
-    /// Everything.
+    /// The whole queue has been read.
     End,
 }
 
@@ -105,13 +103,13 @@ impl Edge {
     }
 }
 
-/// The first items of a class.
+/// The first jobs of one class, cached in memory.
 #[derive(Debug, Default)]
 struct Window {
     items: BTreeMap<Order, LineValue>,
     edge: Edge,
     held: Option<HeldBy>,
-    /// Its place in [`Line::heads`].
+    /// Position of the job that represents this class in [`ReadyQueue::heads`].
     head: Option<Order>,
 }
 
@@ -120,36 +118,36 @@ struct Loading {
     from: Edge,
     offered: Vec<Offer>,
     withdrawn: BTreeSet<Order>,
-    /// An edge moved back, or there was too much to note.
+    /// Whether the page must be discarded, because a boundary moved back or too many changes happened.
     is_void: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Line {
     classes: BTreeMap<Arc<Class>, Window>,
-    /// Those of them that have a key.
+    /// Number of classes that have a concurrency key.
     keyed: usize,
-    /// As the queue says it.
+    /// The queue's ageing setting.
     ageing: Option<Millis>,
-    /// The first item of each class that may go, by [`order::aged`].
+    /// The first job of each unblocked class, sorted by [`order::aged`].
     heads: BTreeMap<Order, Arc<Class>>,
     held: BTreeMap<HeldBy, BTreeSet<Arc<Class>>>,
-    /// How far classes are known that are not in memory.
+    /// Classes that are not in memory have no jobs before this position.
     edge: Edge,
-    /// From where a page is wanted.
+    /// Where the next page should start, if one is needed.
     wanted: Option<Edge>,
-    /// Pages in a row that brought nothing.
+    /// Number of consecutive pages that added no jobs.
     barren: u32,
     loading: Option<Loading>,
     bounds: crowd::Bounds,
-    /// How far searches have come beyond the line's edge.
+    /// How far each search has read beyond the queue's own boundary.
     searched: BTreeMap<crowd::Search, Edge>,
-    /// Those that want a page.
+    /// Searches that need another page.
     asking: BTreeSet<crowd::Search>,
 }
 
 impl Line {
-    /// A line of which nothing is known: it wants to be read.
+    /// Creates a ready queue whose jobs must still be read from the store.
     #[must_use]
     pub fn unread() -> Self {
         Self {
@@ -158,7 +156,7 @@ impl Line {
         }
     }
 
-    /// A line of which the store holds nothing: it is known from the start.
+    /// Creates a ready queue that is known to be empty in the store.
     #[must_use]
     pub fn empty() -> Self {
         Self {
@@ -167,7 +165,7 @@ impl Line {
         }
     }
 
-    /// An item entered the stored line, or was not granted after all and is still there.
+    /// Adds a job that became ready, or puts back one whose grant failed.
     pub fn offer(&mut self, offer: Offer) {
         let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
             Ok(class) => class,
@@ -182,7 +180,7 @@ impl Line {
             self.trim(&class);
         } else {
             self.note(|notes| notes.offered.push(offer));
-            // It may have been made for this one.
+            // Drop the class again if it was created only for this job.
             self.change(&class, |_| ());
             if self.heads.is_empty() && !self.has_room() {
                 self.search(None, None);
@@ -190,7 +188,7 @@ impl Line {
         }
     }
 
-    /// An item left the stored line other than by a grant.
+    /// Removes a job that left the stored queue without being granted.
     pub fn withdraw(&mut self, order: &Order) {
         let holder = self
             .classes
@@ -219,7 +217,7 @@ impl Line {
         })?;
         self.want(edge);
         if !self.edge.covers(order) {
-            // Its class may be forgotten, and made again by a page that still shows it.
+            // Record the removal. Otherwise, if the class is evicted, an older page could bring the job back.
             self.note(|notes| notes.withdrawn.extend([order.clone()]));
         }
         if self.heads.is_empty() {
@@ -228,7 +226,7 @@ impl Line {
         value
     }
 
-    /// Sets the class of an item aside until [`Line::release`]; for a key: what has the same key.
+    /// Blocks a job's class until [`ReadyQueue::release`]. A block by concurrency key only affects jobs with that key.
     pub fn hold(&mut self, by: HeldBy, rank: u8, value: &LineValue) {
         let is_limited = matches!(by, HeldBy::Key(_));
         let Ok(class) = self.class_for(rank, value, is_limited) else {
@@ -241,12 +239,12 @@ impl Line {
         classes.insert(Arc::clone(&class));
         self.change(&class, |w| w.held = Some(by));
         if self.heads.is_empty() {
-            // No worker is asked for a line of which nothing may go, so none would say that it found nothing.
+            // A fully blocked queue is offered to no worker, so no claim would trigger the next read.
             self.want_more(None);
         }
     }
 
-    /// Lets go what `by` held.
+    /// Unblocks the classes that `by` blocked.
     pub fn release(&mut self, by: &HeldBy) {
         for class in self.held.remove(by).unwrap_or_default() {
             let edge = self.change(&class, |w| {
@@ -257,7 +255,7 @@ impl Line {
         }
     }
 
-    /// Lets go everything held.
+    /// Unblocks all classes.
     pub fn release_all(&mut self) {
         let held: Vec<HeldBy> = self.held.keys().cloned().collect();
         for by in &held {
@@ -265,12 +263,12 @@ impl Line {
         }
     }
 
-    /// A worker found nothing for its filter: what the store may still hold for it is wanted.
+    /// Requests more jobs from the store, after a worker found none in memory for its filter.
     pub fn look_deeper(&mut self, filter: &Filter) {
         self.want_more(Some(filter));
     }
 
-    /// A worker found an item: older ones for it may be of classes that found no room.
+    /// Requests a search for matching jobs ahead of `found`, in classes that did not fit in memory.
     pub fn look_before(&mut self, filter: &Filter, found: &Order) {
         self.search(Some(filter), Some(found));
     }
@@ -281,10 +279,10 @@ impl Line {
         self.wanted.is_some() && self.loading.is_none()
     }
 
-    /// Starts to note changes, and says what to read. Take the snapshot only after this call.
+    /// Returns the page to read, and starts recording changes. Take the snapshot only after this call.
     pub fn begin_page(&mut self) -> Option<Wanted> {
         let from = self.wanted.take()?;
-        // Not when a page ends: workers have their turn at what it brought.
+        // Evict now rather than after a page, so that workers first get a chance at the jobs that the page added.
         self.thin_out();
         self.loading = Some(Loading {
             from: from.clone(),
@@ -299,27 +297,26 @@ impl Line {
         })
     }
 
-    /// Whether nothing is known of it that the store would not give again.
+    /// Whether the queue is known to be empty and has no read in progress, so that it can be dropped.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.edge == Edge::End && self.classes.is_empty() && self.loading.is_none()
     }
 
-    /// Items in memory.
+    /// Number of jobs in memory.
     #[must_use]
     pub fn len(&self) -> usize {
         self.classes.values().map(|w| w.items.len()).sum()
     }
 
-    /// Whether nothing can be granted of it now.
+    /// Whether no job in memory can be granted now.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
 
-    // ---- pages ------------------------------------------------------------------------------------------------
 
-    /// Wants what the store may still hold for `filter`, or for anybody.
+    /// Requests more jobs from the store that match `filter`, or any jobs if it is `None`.
     fn want_more(&mut self, filter: Option<&Filter>) {
         self.want_short(|class| filter.is_none_or(|f| f.admits(&class.kind, &class.requires)));
         self.search(filter, None);
@@ -351,7 +348,7 @@ impl Line {
         }
     }
 
-    /// An edge moved back: the page under way may lack what is now beyond it.
+    /// Discards the page being read. Call when a boundary moves back, because the page may lack the jobs now beyond it.
     fn void_page(&mut self) {
         if let Some(loading) = &mut self.loading {
             loading.is_void = true;

@@ -1,67 +1,61 @@
-//! The form of the tables of metrics, and of the figures that fill them.
+//! Provides the types and the macro for declaring metrics. One declaration produces both the `/metrics` output and the
+//! entry in `docs/reference/metrics.md`.
 //!
-//! Purpose: everything that is to be said about a metric stands in one row, from which `/metrics` and
-//! `docs/reference/metrics.md` are written. Callers: [`crate::figures`] has the leader's table, `api` that of every node, and the
-//! writer. Invariant: a figure has a label for each name in its row, in that order.
+//! Invariant: a sample has one value for each label that its metric declares, in the same order.
 
 use prometheus_client::metrics::histogram::Histogram;
 
-/// How a metric behaves.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only grows, from 0 at the start of the process.
     Counter,
     /// Goes up and down.
     Gauge,
-    /// Counts values by size.
+    /// Counts observations in buckets.
     Histogram,
 }
 
-/// What a metric is measured in; its name ends in it.
+/// A metric's unit, which is also the suffix of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Things.
+    /// A plain number.
     Count,
     Seconds,
     Bytes,
 }
 
-/// A row of a table.
+/// The declaration of one metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// As in `/metrics`, without the prefix `punctual_`.
+    /// The name in `/metrics`, without the prefix `punctual_`.
     pub name: &'static str,
-    /// How it behaves.
     pub kind: Kind,
-    /// What it is measured in.
     pub unit: Unit,
-    /// Names of its labels.
+    /// Label names.
     pub labels: &'static [&'static str],
-    /// What it means.
     pub help: &'static str,
-    /// When to look at it, and what to do then; empty: it explains others.
+    /// When operators should act on this metric, and how. Empty for purely informational metrics.
     pub advice: &'static str,
 }
 
-/// What is measured.
+/// The value of a metric sample.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// A whole number.
     Whole(u64),
     /// A fraction, or a number that may be negative.
     Real(f64),
-    /// Many values.
     Spread(Histogram),
 }
 
 impl Value {
-    /// Seconds of so many milliseconds.
+    /// Converts milliseconds to a value in seconds.
     #[must_use]
     pub fn seconds(ms: u64) -> Self {
         Self::Real(std::time::Duration::from_millis(ms).as_secs_f64())
     }
 
-    /// As one number; `None` for many values.
+    /// Returns the value as a number, or `None` for a histogram.
     #[must_use]
     #[allow(
         clippy::cast_precision_loss,
@@ -76,18 +70,17 @@ impl Value {
     }
 }
 
-/// One series of a metric, now.
+/// The current value of one series of a metric.
 #[derive(Clone, Debug)]
 pub struct Figure {
     pub metric: &'static Metric,
-    /// Values of the row's labels, in its order.
+    /// Label values, in the order that the metric declares them.
     pub labels: Vec<String>,
-    /// What is measured.
     pub value: Value,
 }
 
-/// Makes a table: an enum with a variant a row. A row is
-/// `Variant: Kind "name" Unit ["label" …] "help";`, with `=> "advice"` after the help where there is any.
+/// Declares an enum with one variant per metric. Each declaration has the form
+/// `Variant: Kind "name" Unit ["label" …] "help";`, with an optional `=> "advice"` after the help.
 #[macro_export]
 macro_rules! metrics {
     ($(#[$about:meta])* $table:ident {
@@ -98,10 +91,10 @@ macro_rules! metrics {
         pub enum $table { $(#[doc = $help] $row,)* }
 
         impl $table {
-            /// Every row.
+            /// All metrics, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$row,)*];
 
-            /// What is to be said about it.
+            /// The metric's declaration.
             #[must_use]
             pub const fn metric(self) -> &'static $crate::metric::Metric {
                 match self {
@@ -116,7 +109,7 @@ macro_rules! metrics {
                 }
             }
 
-            /// One figure of it; `labels` in the order of the row.
+            /// Creates a sample of this metric. `labels` must be in declaration order.
             #[must_use]
             pub fn figure(self, labels: &[&str], value: $crate::metric::Value) -> $crate::metric::Figure {
                 $crate::metric::Figure {

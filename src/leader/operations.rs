@@ -1,9 +1,8 @@
-//! What an operation finds, and the next step of it.
+//! Finds the objects that a bulk operation matches, and builds its next step from one page of them. The operation's
+//! cursor is replicated, so this module keeps no state.
 //!
-//! Purpose: read a bounded page behind the operation's cursor and make commands of what is on it. Callers: the office, as a
-//! job; `api`, to count what would be found. Nothing here is kept: the cursor is in the state.
-//! Invariant: what was created, changed by a person or dead-lettered after the operation was made is not found, nor what came into
-//! a state of its filter since.
+//! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
+//! moved into a state that its filter selects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,29 +32,29 @@ use punctual_state::reader::Found;
 use punctual_state::reader::lists::{self, Listing, PageOf, Selector, Size};
 use punctual_state::replica::Replica;
 
-/// Pages of rows that are looked at to count what matches.
+/// Maximum number of pages scanned to count matches.
 const PAGES_COUNTED: usize = 5;
-/// Bytes of what one step deals with, payloads included: apply writes them once or twice more.
+/// Maximum size of one step's objects, including payloads. The state machine may write them up to twice.
 const STEP_BYTES: usize = 512 * 1024;
-/// Rows that the items of one step take along, such as the open executions of a schedule that goes to another queue.
+/// Maximum number of related rows that one step changes, such as the open executions of a schedule that moves to
+/// another queue.
 const STEP_ROWS: usize = 1_000;
-/// Names that a count shows.
+/// Number of example names returned with a count.
 const SAMPLE: u64 = 10;
-/// How long an occurrence that is due may take to be decided before its schedule is paused or deleted all the same.
+/// How long to wait for a due occurrence to fire before pausing, updating or deleting its schedule anyway.
 const DECIDED_WITHIN: Millis = Millis::secs(10);
 
-/// What an operation would find.
+/// A preview of what a bulk operation would match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// How much.
     pub matched: u64,
-    /// There may be more: not everything was looked at.
+    /// Whether the scan stopped early, so that `matched` is only a lower bound.
     pub at_least: bool,
-    /// The first of them: ids of executions, names of schedules, nominal times.
+    /// The first matches: execution ids, schedule names or scheduled times.
     pub sample: Vec<String>,
 }
 
-/// One thing that was found.
+/// An object that a bulk operation matched.
 enum Thing {
     Execution(Box<Found>),
     Schedule(Box<(Schedule, ScheduleStatus)>),
@@ -69,7 +68,7 @@ impl Thing {
         }
     }
 
-    /// How many other rows `action` may have to write for it.
+    /// Number of related rows that `action` may write for this object.
     fn rows(&self, action: OperationAction) -> usize {
         let Self::Schedule(found) = self else {
             return 0;
@@ -109,7 +108,7 @@ pub fn count(replica: &Replica, tenant: TenantNo, spec: &OperationSpec) -> Resul
     Ok(count)
 }
 
-/// Counts the nominal times in a range that are not `left_out`, up to `most` of them and one more.
+/// Counts the scheduled times in a range, except those in `left_out`. Stops counting at `most + 1`.
 #[must_use]
 pub fn count_times(
     rule: &Compiled,
@@ -129,7 +128,7 @@ pub fn count_times(
     count
 }
 
-/// The nominal times of a range after `after`.
+/// The rule's scheduled times that are later than `after` and before the end of `range`.
 fn times_of(
     rule: &Compiled,
     range: BackfillRange,
@@ -140,13 +139,13 @@ fn times_of(
     times.take_while(move |at| *at < range.to)
 }
 
-/// Where an operation looks.
+/// Searches for the objects that match a bulk operation's filter.
 struct Search<'a> {
     listing: Listing,
     selector: Selector,
     tenant: TenantNo,
     spec: &'a OperationSpec,
-    /// The operation, once there is one.
+    /// The running operation, or `None` for a preview.
     made: Option<&'a Operation>,
 }
 
@@ -166,7 +165,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// What is behind `cursor`: executions by id, newest first; schedules by name. `keep` is asked for each that belongs to it.
+    /// Returns the next page of matches after `cursor`: executions by id, newest first, or schedules by name. `keep` is
+    /// called for each match and decides whether to include it.
     fn page(
         &self,
         cursor: &[u8],
@@ -250,7 +250,7 @@ fn as_things<T>(page: PageOf<T>, make: impl Fn(T) -> Thing) -> PageOf<Thing> {
     }
 }
 
-/// The next step of an operation; `None`: not now. Blocks on the disk.
+/// Builds an operation's next step, or returns `None` if it must wait. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -292,7 +292,7 @@ pub fn next_step(
     Ok(Some(making.step(items, next)))
 }
 
-/// What items are made with.
+/// Builds the items of a bulk operation's next step.
 struct Making<'a> {
     row: &'a Operation,
     tenant: TenantId,
@@ -329,13 +329,14 @@ impl<'a> Making<'a> {
         }
     }
 
-    /// How many items the next step has: what the rate allows in a tenth of a second, and what there is room for.
+    /// Number of items in the next step: a tenth of a second's worth at the operation's rate, within its remaining
+    /// allowance.
     fn batch(&self) -> usize {
         use OperationAction::{Cancel, Discard, Replay};
         let by_rate = width::to_usize(self.row.rate_at(self.now).div_ceil(10).into());
         let room = usize::try_from(self.row.room()).unwrap_or(usize::MAX);
         let most = match self.row.spec.action {
-            // Their items are small, and `STEP_BYTES` covers all that they write.
+            // These actions allow more items, because each is small and `STEP_BYTES` covers all that they write.
             Cancel | Discard | Replay => items_max(self.replica.resident().cluster.level()),
             _ => ITEMS_MAX,
         };
@@ -352,7 +353,7 @@ impl<'a> Making<'a> {
             .ok()
     }
 
-    /// What is done to one thing; `None`: not before the leader has decided what is due of it.
+    /// Builds the step item for one object. Returns `None` if its schedule must first fire a due occurrence.
     fn item(&self, thing: &Thing) -> Option<OperationItem> {
         match thing {
             Thing::Execution(found) => Some(self.on_execution(found)),
@@ -422,13 +423,13 @@ impl<'a> Making<'a> {
         })
     }
 
-    /// The next nominal times of a range.
+    /// Builds the step that backfills the next scheduled times in `range`.
     fn backfill(&self, range: BackfillRange) -> Result<Option<StepOperation>, Fault> {
         let schedule = match &self.row.spec.selection.schedule {
             Some(id) => self.replica.read().schedule(self.row.tenant, id)?,
             None => None,
         };
-        // One that took its name since is not meant.
+        // Ignore a schedule that was recreated with the same name after the operation started.
         let is_meant = |found: &(Schedule, _)| found.0.incarnation <= self.row.id.token();
         let Some((schedule, status)) = schedule.filter(is_meant) else {
             return Ok(Some(self.step(Vec::new(), None)));
@@ -488,7 +489,7 @@ impl<'a> Making<'a> {
         Ok(Some(self.step(items.collect(), next)))
     }
 
-    /// The first time after `after`, with the runs that the chain needs for it.
+    /// Builds the step that backfills the first scheduled time after `after`, with all runs that its chain needs.
     fn backfill_chain(
         &self,
         range: BackfillRange,

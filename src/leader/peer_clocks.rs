@@ -1,9 +1,9 @@
-//! The cluster's clocks as evidence about this node's.
+//! Decides whether this node's wall clock agrees with those of the other voters.
 //!
-//! Purpose: turn measurements of the other voters' wall clocks into a verdict. Callers: `node` and the simulation give
-//! it to [`StampClock`](crate::clock::StampClock).
-//! Invariants: a verdict needs a majority of the cluster's clocks, this node's among those that agree; a measurement
-//! older than [`FRESH`] says nothing; nothing here blocks.
+//! Invariants:
+//! 1. A verdict needs a majority of the cluster's clocks. This node's own clock counts as agreeing.
+//! 2. Measurements older than [`FRESH`] are ignored.
+//! 3. Nothing here blocks.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub struct MeasuredClocks {
 }
 
 impl MeasuredClocks {
-    /// Judges by clocks further than `bound` from this node's (`max_clock_skew`).
+    /// `bound` is the largest difference at which two clocks still agree (`max_clock_skew`).
     #[must_use]
     pub fn new(consensus: Arc<dyn Consensus>, clock: Arc<dyn Clock>, bound: Millis) -> Self {
         Self {
@@ -58,7 +58,8 @@ impl PeerClocks for MeasuredClocks {
     }
 }
 
-/// What `measured` of `others` voters says about a clock that shows `wall` at monotonic `now`.
+/// Compares the measured clocks with this node's, which shows `wall` at monotonic time `now`. `others` is the number of
+/// other voters.
 fn verdict(
     others: usize,
     measured: &[PeerClock],
@@ -94,7 +95,7 @@ mod tests {
 
     const NOW: Millis = Millis(100_000);
 
-    /// Measurements of this moment: (how far ahead, age).
+    /// Builds measurements from pairs of (milliseconds ahead, age in milliseconds).
     fn measured(clocks: &[(i64, u64)]) -> Vec<PeerClock> {
         let one = |(node, (ahead, age)): (u64, &(i64, u64))| PeerClock {
             differs: None,
@@ -114,7 +115,7 @@ mod tests {
         verdict(others, &measured(clocks), wall, NOW, Millis(500))
     }
 
-    /// Other voters, what was measured of them, the verdict.
+    /// The number of other voters, their measurements, and the expected verdict.
     type Case = (usize, &'static [(i64, u64)], PeerVerdict);
 
     #[test]

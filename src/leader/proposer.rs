@@ -1,12 +1,11 @@
-//! Lanes in front of the log: what goes into the next entry, and what is under way.
+//! Queues commands at two priorities and batches them into log entries, which grow with the load.
 //!
-//! Purpose: batching that grows with the load. Callers: the office.
 //! Invariants:
-//! 1. Each lane is first in, first out. The urgent lane (firing, leases) goes first; the API lane keeps a quarter of
-//!    every entry, so that neither starves the other.
-//! 2. An entry holds at most [`COMMANDS_MAX`] commands, [`BYTES_SOFT`] bytes and [`WEIGHT_MAX`] rows' worth of work; a
-//!    larger command travels alone. Commands glued to the one before are in its entry.
-//! 3. Entries are answered in the order in which they were proposed.
+//! 1. Each queue is first in, first out. Urgent commands (firing, leases) go first, but a quarter of every entry is
+//!    reserved for waiting API commands, so that neither queue starves.
+//! 2. An entry holds at most [`COMMANDS_MAX`] commands, [`BYTES_SOFT`] bytes and [`WEIGHT_MAX`] items of work. A larger
+//!    command gets its own entry. A `glued` command always shares the previous command's entry.
+//! 3. Entries get their results in the order in which they were proposed.
 
 use std::collections::VecDeque;
 
@@ -14,26 +13,24 @@ use crate::gathering::Gathering;
 use punctual_model::command::Envelope;
 use punctual_model::command::codec::Frame;
 
-/// Commands of an entry at most.
+/// Maximum number of commands in a log entry.
 pub const COMMANDS_MAX: usize = 256;
-/// Bytes after which an entry closes.
+/// Soft limit on the size of a log entry.
 pub const BYTES_SOFT: usize = 128 * 1024;
-/// Items (each some rows) after which an entry closes: bounds how long apply takes for one entry.
+/// Maximum number of items (a few rows each) in a log entry. Limits the time needed to apply it.
 pub const WEIGHT_MAX: usize = 1_024;
-/// What is left to the API lane of each bound when both lanes are full.
+/// When both queues are full, API commands get `1 / API_SHARE` of each entry's limits.
 const API_SHARE: usize = 4;
-/// Commands waiting for which a second entry may be under way: below that they go sooner in one entry after the first
-/// than in many small ones, each of which wakes half a dozen threads.
+/// Number of queued commands needed for a second entry in flight. Fewer commands finish sooner if they wait and share
+/// one entry, because each entry wakes about six threads.
 const SECOND: usize = 16;
-/// Commands waiting for which more than two entries may be under way.
+/// Number of queued commands needed for more than two entries in flight.
 const DEEP: usize = 64;
 
-/// An encoded command.
 #[derive(Clone, Debug)]
 pub struct Parcel {
-    /// Its bytes.
     pub frame: Frame,
-    /// What apply has to do for it ([`Command::weight`](punctual_model::command::Command::weight)).
+    /// Estimated cost of applying the command, from [`punctual_state::apply::weight`].
     pub weight: usize,
 }
 
@@ -41,7 +38,7 @@ impl Parcel {
     /// Encodes a command.
     ///
     /// # Errors
-    /// In words, for a command over the bound.
+    /// Returns a message if the command exceeds the size limit.
     pub fn pack(envelope: &Envelope) -> Result<Self, String> {
         let frame = Frame::encode(envelope).map_err(|e| e.to_string())?;
         Ok(Self {
@@ -51,12 +48,12 @@ impl Parcel {
     }
 }
 
-/// A command in a lane, with who waits for its outcome.
+/// A queued command and the recipient of its outcome.
 #[derive(Debug)]
 pub struct Queued<O> {
     pub parcel: Parcel,
     pub origin: O,
-    /// It must be in the entry of the command before it.
+    /// Whether this command must be in the same log entry as the previous one.
     pub glued: bool,
 }
 
@@ -87,19 +84,19 @@ struct Room {
 }
 
 impl<O> Lanes<O> {
-    /// Adds to the urgent lane.
+    /// Queues a command at high priority.
     pub fn push_urgent(&mut self, queued: Queued<O>) {
         self.bytes += queued.parcel.frame.len();
         self.urgent.push_back(queued);
     }
 
-    /// Adds to the API lane.
+    /// Queues a command at the lower priority of API requests.
     pub fn push_api(&mut self, queued: Queued<O>) {
         self.bytes += queued.parcel.frame.len();
         self.api.push_back(queued);
     }
 
-    /// Puts an entry back that could not be appended, in front of everything.
+    /// Puts the commands of an entry that could not be appended back at the front of the queue.
     pub fn put_back(&mut self, entry: Vec<Queued<O>>) {
         for queued in entry.into_iter().rev() {
             self.bytes += queued.parcel.frame.len();
@@ -107,20 +104,18 @@ impl<O> Lanes<O> {
         }
     }
 
-    /// Commands waiting.
     #[must_use]
     pub fn len(&self) -> usize {
         self.urgent.len() + self.api.len()
     }
 
-    /// Whether nothing waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.urgent.is_empty() && self.api.is_empty()
     }
 
-    /// Whether to propose an entry now, with `under_way` others: at once while none is; beyond that only when enough
-    /// waits, so that entries grow with the load.
+    /// Whether to propose an entry now, with `under_way` entries already in flight. With none in flight, one command is
+    /// enough. Otherwise more must be queued, so that entries grow with the load.
     #[must_use]
     pub fn is_ripe(&self, under_way: usize, max: usize) -> bool {
         if self.is_empty() || under_way >= max {
@@ -160,7 +155,7 @@ impl<O> Lanes<O> {
         entry
     }
 
-    /// Takes everything, for a last answer.
+    /// Removes and returns all queued commands, so that they can be rejected.
     pub fn drain(&mut self) -> impl Iterator<Item = Queued<O>> + use<O> {
         self.bytes = 0;
         let urgent = std::mem::take(&mut self.urgent);
@@ -168,7 +163,7 @@ impl<O> Lanes<O> {
     }
 }
 
-/// Moves what fits from the front of `lane`; the first command of an entry always fits.
+/// Moves as many commands as fit from the front of a queue into `entry`. An entry's first command always fits.
 fn take<O>(lane: &mut VecDeque<Queued<O>>, room: Room, entry: &mut Vec<Queued<O>>) -> Room {
     let mut used = Room {
         commands: 0,

@@ -1,9 +1,9 @@
-//! Finding schedules whose calendars or zone data changed, and their new plans.
+//! Finds the schedules whose calendars or time zone data changed, and computes their new plans.
 //!
-//! Callers: the office, as a job; `firing`, for a schedule that is due before its turn. Invariants:
-//! 1. Where a pass stands is not replicated. A schedule's basis says whether it is done, so a new leader reads again and
-//!    writes only what is left.
-//! 2. A change is reported as through only after a whole pass that left nothing out.
+//! Invariants:
+//! 1. The progress of a pass is not replicated. Each schedule's `basis` revision shows whether it is up to date, so a
+//!    new leader scans again but writes only the remaining schedules.
+//! 2. A change is marked as complete only after a full pass that skipped no schedule.
 
 use std::sync::Arc;
 
@@ -19,17 +19,18 @@ use punctual_state::reader::lists::{Listing, Size};
 use punctual_state::replica::Replica;
 use punctual_state::resident::Resident;
 
-/// Schedules read at a time; a step ends when it has this many plans. Other work waits while a step is applied.
+/// Number of schedules per page, and of plans after which a step ends. Small, because applying a step delays other
+/// work.
 const PAGE: usize = 40;
-/// Pages of one step.
+/// Maximum number of pages read in one step.
 const PAGES: usize = 25;
 
-/// One walk over the schedules that changes may concern.
+/// One scan of the schedules that a calendar or time zone change may affect.
 #[derive(Debug)]
 pub struct Pass {
-    /// The latest change when it began.
+    /// Revision of the latest change when the pass began.
     pub(crate) upto: Revision,
-    /// Those that are left; the last one is being read.
+    /// Tenants still to scan. The last one is being scanned now.
     pub(crate) tenants: Vec<(TenantNo, TenantId)>,
     after: Option<Vec<u8>>,
     /// No schedule was left out so far.
@@ -37,7 +38,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// `None`: every schedule follows every change, or they have to follow a correction of the clock first.
+    /// Starts a pass. Returns `None` if all schedules are up to date, or if a clock correction must be processed first.
     pub(crate) fn begin(resident: &Resident) -> Option<Self> {
         let (upto, done) = (resident.cluster.replan_to, resident.cluster.replanned);
         if upto <= done || resident.cluster.retiming {
@@ -61,7 +62,7 @@ impl Pass {
         })
     }
 
-    /// The next plans. Blocks on the disk.
+    /// Computes the next batch of plans. Blocks on the disk.
     pub(crate) fn step(
         &mut self,
         replica: &Replica,
@@ -101,7 +102,8 @@ impl Pass {
     }
 }
 
-/// The new plan of a schedule. `None`: it needs none, or what was due before the change has to be fired first.
+/// Computes a schedule's new plan. Returns `None` if it needs none, or if an occurrence from before the change must
+/// fire first.
 pub(crate) fn replan(
     compiler: &Compiler,
     almanac: &Almanac,
@@ -122,7 +124,7 @@ pub(crate) fn replan(
     let basis = almanac.basis(row.tenant, &row.spec.rule);
     let former = compiler.stored(almanac, tenant, row, status.basis)?;
     let new = compiler.stored(almanac, tenant, row, basis)?;
-    // A resume plans the one; the other meets excluded dates when it is due.
+    // A paused schedule is planned when it resumes. An `after_end` rule checks for excluded dates when it is due.
     let keeps_plan = matches!(status.state, ScheduleState::Paused(_)) || new.after_end().is_some();
     let decision =
         (!keeps_plan).then(|| planner::plan_change(status, (&former, &new), changed, now));

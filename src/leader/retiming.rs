@@ -1,9 +1,10 @@
-//! After a correction of the clock: the walk over all that waits for a calendar time.
+//! Recomputes the due times of schedules and executions after a clock correction.
 //!
-//! Callers: the office, as it begins. Invariants:
-//! 1. Each row says by which offset it goes, so the walk keeps no place: the next office begins anew and passes over what is done.
-//! 2. Nothing fires early meanwhile: what comes up under an old offset is retimed instead.
-//! 3. One page is under way at a time, in the lane of the API.
+//! Invariants:
+//! 1. Each row records the clock offset that it uses, so the scan needs no cursor. A new leader starts again and skips
+//!    finished rows.
+//! 2. Nothing fires early meanwhile. A row that becomes due under an old offset is recomputed instead of fired.
+//! 3. One page is in flight at a time, at the priority of API requests.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -26,10 +27,10 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::Execution;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// Rows of a page.
+/// Number of rows per page.
 const PAGE: usize = 128;
 
-/// Begins the walk, if the last one has not come to its end.
+/// Starts the background scan if a clock correction has not been fully processed.
 pub(crate) fn start(shared: &Arc<Shared>) -> Option<AbortOnDrop> {
     let resident = shared.replica.resident();
     let offset = resident
@@ -71,7 +72,8 @@ async fn walk(shared: &Arc<Shared>, office: u64, offset: i64) -> Result<(), Faul
     Ok(())
 }
 
-/// Whether none was refused because its row had changed; `None`: the office is over.
+/// Submits commands. Returns `Some(false)` if any was rejected because its row had changed, and `None` if leadership
+/// ended.
 async fn carry(shared: &Shared, office: u64, parcels: Vec<Parcel>) -> Option<bool> {
     if parcels.is_empty() {
         return Some(true);
@@ -92,7 +94,7 @@ fn pack(command: Command) -> Result<Parcel, Fault> {
     Parcel::pack(&Envelope::leader(command)).map_err(Fault::invariant)
 }
 
-/// The commands for the first rows of `range`, and what is left of it. Blocks on the disk.
+/// Returns the commands for the first page of `range`, and the remaining range. Blocks on the disk.
 fn page(shared: &Shared, range: KeyRange) -> Result<(Vec<Parcel>, Option<KeyRange>), Fault> {
     let corrections = shared.replica.resident().cluster.corrections.clone();
     let (view, _, _) = shared.replica.view();
@@ -121,7 +123,7 @@ fn page(shared: &Shared, range: KeyRange) -> Result<(Vec<Parcel>, Option<KeyRang
             }));
         }
     }
-    // At that time nothing is due: firing stays with the office.
+    // Nothing is due at `Timestamp::MIN`, so this only recomputes times and leaves firing to the event loop.
     let plotted = firing::plot(&shared.replica, &shared.rules, Timestamp::MIN, tasks)?;
     let mut parcels: Vec<Parcel> = plotted.into_iter().filter_map(|one| one.parcel).collect();
     if !items.is_empty() {

@@ -1,8 +1,9 @@
-//! Compiled rules, kept.
+//! Caches compiled schedule rules, so that a rule is not compiled each time it fires.
 //!
-//! Purpose: plan without compiling a rule at each firing. Callers: the office's plan jobs. Invariants: a compiled rule
-//! belongs to one definition (incarnation, generation) and one basis; the cache is bounded ([`CACHE_MAX`]), what was used
-//! lately stays.
+//! Invariants:
+//! 1. A cached rule is valid for one schedule definition (incarnation and generation) and one revision of the calendar
+//!    data.
+//! 2. The cache holds at most [`CACHE_MAX`] rules, and keeps the recently used ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use punctual_calendar::Compiled;
 use punctual_model::almanac::Almanac;
 use punctual_model::schedule::Schedule;
 
-/// Compiled rules kept.
+/// Maximum number of cached rules.
 pub const CACHE_MAX: usize = 20_000;
 
 type Name = (TenantNo, ScheduleId);
-/// Incarnation, generation and basis.
+/// A schedule's incarnation and generation, and the revision of the calendar data.
 type Version = (u64, u64, Revision);
 type Cached = (Version, Arc<Compiled>);
 
-/// Two generations: what is used moves to the young one; when that is full, the old one goes.
+/// An approximate LRU cache. Used entries move to `young`. When `young` is full, it replaces `old`.
 #[derive(Debug, Default)]
 struct Cache {
     young: BTreeMap<Name, Cached>,
@@ -37,10 +38,10 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The compiled rule of a schedule at `basis`.
+    /// Returns a schedule's rule, compiled with the calendar data of revision `basis`.
     ///
     /// # Errors
-    /// As [`Compiler::stored`].
+    /// See [`RuleCompiler::stored`].
     pub fn compiled(
         &self,
         almanac: &Almanac,

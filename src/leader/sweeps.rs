@@ -1,11 +1,11 @@
-//! Housekeeping: watermarks of the due index, retention of history, pauses that end by themselves.
+//! Builds the commands for periodic cleanup: raising the due index's watermarks, expiring history, and ending timed
+//! pauses.
 //!
-//! Purpose: what must move although nobody asks. Callers: the office starts these as jobs, a few times a minute.
 //! Invariants:
-//! 1. A watermark is proposed only from a view that held nothing earlier; what the check finds although memory did not
-//!    know of it is armed, so a lost effect delays an entry by one check at most.
-//! 2. Chosen ids are forgotten with the rows they point at, in bounded steps; a failover in the middle leaves a pointer
-//!    to an absent row, which counts as absent too.
+//! 1. A watermark is proposed only if a view of the store held no earlier entry. Any entry that the check finds gets a
+//!    timer, so a lost effect delays an entry by at most one check.
+//! 2. Client-chosen execution ids are deleted with the rows that they point to, in limited steps. A failover can leave
+//!    an id that points to a deleted row, and such an id counts as unused.
 
 pub mod dead_letters;
 pub mod hosts;
@@ -40,43 +40,45 @@ pub const WATERMARK_EVERY: Millis = Millis::secs(20);
 pub const RETENTION_EVERY: Millis = Millis::secs(60);
 /// A watermark moves by at least this, so that an idle cluster writes little.
 const WATERMARK_STEP: Millis = Millis::secs(60);
-/// Keys whose parked work is promoted in one step.
+/// Maximum number of concurrency keys whose parked work is released in one step.
 const PROMOTE_MAX: usize = 50;
-/// Holds of pruned resources that one sweep ends, and one command: each may take a hundred earlier definitions with it.
+/// Maximum number of holds on pruned resources that one cleanup ends. Each command ends only `HOLDS_AT_ONCE`, because
+/// each hold may delete a hundred old definitions.
 const HOLDS_MAX: usize = 1_000;
 const HOLDS_AT_ONCE: usize = 8;
 /// Rows of history read in one step.
 const RETENTION_ROWS: usize = 5_000;
-/// Chosen ids forgotten by one command.
+/// Maximum number of client-chosen execution ids that one command deletes.
 const FORGET_MAX: usize = 900;
-/// Twelve-hour buckets of idempotency answers that are kept beside the present one.
+/// Number of past twelve-hour buckets of idempotency records to keep, besides the current one.
 const IDEMPOTENCY_KEPT: u32 = 2;
 
-/// Final executions by queue and state.
+/// Numbers of deleted executions, by queue and final state.
 pub type Removed = BTreeMap<(QueueNo, ExecutionState), u64>;
 
-/// What a sweep came to.
+/// The result of a cleanup scan.
 #[derive(Debug, Default)]
 pub struct Swept {
-    /// What to propose.
+    /// Commands to propose.
     pub commands: Vec<AdminCommand>,
-    /// Entries of the due index that memory must know.
+    /// Due index entries that the scan found, which the leader must set timers for.
     pub found: Vec<DueEntry>,
-    /// Final executions that leave history with the command.
+    /// Counts of the executions that the commands delete from the history.
     pub removed: Removed,
-    /// Where the sweep of retention goes on at once.
+    /// Where an unfinished retention scan continues, without a pause.
     pub resume: Option<Resume>,
     /// How long the history at `resume` has been past its retention.
     pub backlog: Millis,
-    /// It was the sweep of retention.
+    /// Whether this is the result of a retention scan.
     pub retention: bool,
-    /// It was the sweep of dead letters, which goes on like this.
+    /// After a dead letter scan: when and where the next one starts.
     pub dead_letters: Option<dead_letters::Next>,
-    /// It was the sweep of logs, which goes on after this pause.
+    /// After a job log scan: the delay and the cursors for the next one.
     pub logs: Option<(Millis, logs::Cursors)>,
 }
 
-/// Checks how far the watermarks may rise. `floors`: what memory allows, by level. Blocks on the disk.
+/// Checks how far the due index's watermarks may rise. `floors` holds each level's upper limit from the timers in
+/// memory. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -97,7 +99,7 @@ pub fn check_watermarks(
             continue;
         }
         let page = Scan::new(level, *from, to).read(view.as_ref())?;
-        // A page that was cut short has not seen the rest.
+        // An incomplete page proves nothing about the rest of the range.
         let seen = if page.rest.is_some() { *from } else { to };
         let first = page.entries.iter().map(|e| e.key.at).min();
         let proven = first.map_or(seen, |first| first.min(to));
@@ -115,11 +117,11 @@ pub fn check_watermarks(
     Ok(swept)
 }
 
-/// Where a sweep of retention was cut: class, and first key not read.
+/// Where a retention scan stopped: the retention class and the first unread key.
 pub type Resume = (RetentionClass, Vec<u8>);
 
-/// Looks for history whose time has passed at `now`, from `resume` on if an earlier step was cut. `now` is not log time:
-/// that stands still while nothing happens, and may once have been led too far. Blocks on the disk.
+/// Finds history that has expired at `now`, continuing from `resume` if the previous step stopped early. `now` is not
+/// the last applied timestamp, which stands still in an idle cluster and may have jumped too far. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -160,7 +162,7 @@ pub fn check_retention(
         let range = KeyRange::new(from, keys::history_bucket(class, first));
         let (rows, cut) = expired(view.as_ref(), &range, &mut chosen, &mut swept.removed)?;
         if let Some(key) = cut {
-            // Its whole bucket is absent from now on; the ids that are left in it are forgotten in the next step.
+            // Expire the whole bucket in which the scan stopped. The next step deletes its remaining client-chosen ids.
             let next = bucket_of(&key).map_or(kept, |bucket| bucket.saturating_add(1));
             classes.push((class.0, next.min(first)));
             let ended = Timestamp::MIN.plus(Millis(class.width().0.saturating_mul(next.into())));
@@ -206,7 +208,8 @@ fn idempotency_from(cluster: &ClusterState, now: Timestamp) -> Option<u32> {
     (from > cluster.idempotency_from).then_some(from)
 }
 
-/// Reads expired rows, counts the executions and collects the chosen ids among them. Answers how many rows it read, and where it was cut.
+/// Scans expired rows, counting executions and collecting their client-chosen ids. Returns the number of rows read, and
+/// the next key if it stopped early.
 fn expired(
     view: &dyn View,
     range: &KeyRange,
@@ -270,7 +273,7 @@ pub fn has_free_slot(resident: &Resident, name: &(TenantNo, String)) -> bool {
     })
 }
 
-/// Makes apply promote more of the parked work that could go; at most [`PROMOTE_MAX`] keys.
+/// Builds commands that release parked jobs for up to [`PROMOTE_MAX`] concurrency keys with free slots.
 #[must_use]
 pub fn promotions(resident: &Resident) -> Vec<AdminCommand> {
     let keys = resident
@@ -280,7 +283,7 @@ pub fn promotions(resident: &Resident) -> Vec<AdminCommand> {
     let commands = keys.filter_map(|((tenant, key), state)| {
         let (tenant, key) = (resident.tenants.get(tenant)?.id.clone(), key.clone());
         Some(match resident.cluster.level() {
-            // Older members know no other way than to repeat the limits, which undoes a change that is under way.
+            // Older members only support writing the key's limits again, which can overwrite a concurrent change.
             ..2 => AdminCommand::PutKey(PutKey {
                 tenant,
                 key,
@@ -303,7 +306,8 @@ pub fn lift(scope: PauseScope) -> AdminCommand {
     })
 }
 
-/// Pauses of cluster, tenants, queues, kinds and keys that end by themselves: the earliest end, and those that are over.
+/// Checks the timed pauses of the cluster, tenants, queues, kinds and keys. Returns the next end time and the expired
+/// pauses.
 #[must_use]
 pub fn timed_pauses(resident: &Resident, now: Timestamp) -> (Option<Timestamp>, Vec<PauseScope>) {
     let mut next: Option<Timestamp> = None;

@@ -1,9 +1,8 @@
-//! A fake cluster for tests of the leader: one log, several replicas on memory stores, leadership that a test moves.
+//! Provides a fake cluster for testing the leader: one log, several in-memory replicas, and elections that the test
+//! controls. It uses tokio's paused clock and seeded randomness, so runs repeat exactly.
 //!
-//! Callers: `leader::tests`. Time is tokio's paused clock, every choice comes from a seed, so a run repeats exactly.
-//! What it does that Raft may do: commits late and in groups; deposes a leader with entries in flight, of which a prefix
-//! survives; leaves an old leader in the belief that it leads; refuses a new leader's first proposals; loses
-//! effects (and says so, as the inbox does).
+//! Like real Raft, it can commit late and in groups, keep only a prefix of a deposed leader's entries, leave an old
+//! leader unaware of its successor, and reject a new leader's first proposals. It can also simulate lost effects.
 
 #![allow(clippy::expect_used, reason = "a test double fails by panicking")]
 #![allow(clippy::cast_possible_truncation, reason = "test data is small")]
@@ -45,17 +44,15 @@ pub use witness::Witness;
 /// Wall time at the start of every run.
 pub const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-/// A seeded source of choices (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 #[derive(Debug)]
 pub struct Dice(Mutex<u64>);
 
 impl Dice {
-    /// The draws that belong to `seed`.
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(seed))
     }
 
-    /// The next draw.
     pub fn next(&self) -> u64 {
         let mut state = self.0.lock();
         *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -65,17 +62,17 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A draw below `bound`.
+    /// A random number below `bound`.
     pub fn below(&self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
 }
 
-/// Tasks on the test's own runtime; blocking work in place.
+/// Runs tasks and blocking work on the test's own tokio runtime.
 pub struct TestRuntime {
     clock: Arc<NodeClock>,
     dice: Dice,
-    /// Longest that a blocking job takes.
+    /// Maximum simulated duration of blocking work, in microseconds.
     job_us: u64,
 }
 
@@ -87,7 +84,7 @@ impl Runtime for TestRuntime {
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        // A job takes a moment, as on a real disk: what happens meanwhile must not be lost.
+        // Delay the work like a real disk, to test that changes made meanwhile are not lost.
         let wait = self.dice.below(self.job_us);
         tokio::runtime::Handle::current().spawn(async move {
             take(wait).await;
@@ -104,7 +101,7 @@ impl Runtime for TestRuntime {
     }
 }
 
-/// Lets time pass. Tokio makes a millisecond of anything but nothing.
+/// Sleeps for `us` microseconds. Tokio rounds any non-zero sleep up to a millisecond.
 async fn take(us: u64) {
     if us > 0 {
         tokio::time::sleep(Duration::from_micros(us)).await;
@@ -148,9 +145,9 @@ struct Log {
     next_index: u64,
     term: u64,
     leader: Option<u64>,
-    /// Nodes that still believe in an old term, with proposals that lead nowhere.
+    /// Deposed leaders that do not know it yet. Their proposals never commit.
     ghosts: BTreeMap<u64, Ghost>,
-    /// Proposals that the leader's Raft still refuses.
+    /// Number of upcoming proposals to reject.
     refusals: u32,
     committed: u64,
     others: Others,
@@ -278,7 +275,7 @@ impl Log {
 }
 
 impl Shared {
-    /// Commits the whole tail, on every node.
+    /// Commits all pending entries and applies them on every node.
     fn commit(&self) {
         let tail = std::mem::take(&mut self.log.lock().tail);
         for (entry, waiting) in tail {
@@ -317,24 +314,24 @@ impl Shared {
 
 pub struct Cluster {
     shared: Arc<Shared>,
-    /// One on each node.
+    /// Each node's leader handle.
     pub leaders: Vec<Arc<Leader>>,
     /// The clock that all nodes share.
     pub clock: Arc<PausedClock>,
-    /// Each node's own.
+    /// Each node's own clock, which can differ from the shared one.
     own_clocks: Vec<Arc<NodeClock>>,
     verdict: Arc<SaidVerdict>,
-    /// For the test's own choices.
+    /// Random numbers for the test itself.
     pub dice: Dice,
 }
 
 impl Cluster {
-    /// `nodes` nodes, nobody leads.
+    /// Creates a cluster of `nodes` nodes without a leader.
     pub fn new(seed: u64, nodes: usize) -> Self {
         Self::with(seed, nodes, PausedClock::new())
     }
 
-    /// One node, which nobody has elected yet. Its clock stands still until it is moved, and whatever it does takes no time.
+    /// Creates one unelected node whose clock only moves on request, and whose work takes no simulated time.
     pub fn by_hand(start: Timestamp) -> Self {
         let cluster = Self::with(1, 1, PausedClock::by_hand(start));
         cluster.commit_within(0);
@@ -399,7 +396,7 @@ impl Cluster {
         }
     }
 
-    /// One node that leads and is in office.
+    /// Creates a one-node cluster and waits until its leader is ready.
     pub async fn one(seed: u64) -> Self {
         let cluster = Self::new(seed, 1);
         cluster.elect(0);
@@ -412,27 +409,28 @@ impl Cluster {
         self.own_clocks[node].jump(by_ms);
     }
 
-    /// What every node hears of the others' clocks from now on.
+    /// Sets the result that every node gets when it compares its clock with the others.
     pub fn clocks_say(&self, verdict: PeerVerdict) {
         self.verdict.set(verdict);
     }
 
-    /// A commit takes up to so long.
+    /// Sets the maximum commit latency.
     pub fn commit_within(&self, ms: u64) {
         *self.shared.commit_ms.lock() = ms;
     }
 
-    /// Gives the cluster further members, which only say what feature level they read.
+    /// Adds fake members that only report the given feature levels.
     pub fn others_read(&self, levels: &[u16]) {
         self.shared.log.lock().others = Others::that_read(levels);
     }
 
-    /// The next proposals are refused, as by a Raft whose leader no majority has confirmed yet; answers how many were left.
+    /// Rejects the next `proposals` proposals, as Raft does until a majority acknowledges a new leader. Returns how
+    /// many rejections were left from the previous call.
     pub fn refuse(&self, proposals: u32) -> u32 {
         std::mem::replace(&mut self.shared.log.lock().refusals, proposals)
     }
 
-    /// Makes `node` the leader of a new term. Of what was in flight a random prefix survives.
+    /// Makes `node` the leader of a new term. A random prefix of the uncommitted entries survives.
     pub fn elect(&self, node: u64) {
         self.depose();
         let mut log = self.shared.log.lock();
@@ -454,7 +452,7 @@ impl Cluster {
         let kept = self.shared.dice.below(log.tail.len() as u64 + 1);
         let lost = log.tail.split_off(usize::try_from(kept).expect("few"));
         log.next_index -= lost.len() as u64;
-        // Nobody is told of what survives either: it commits under the next leader.
+        // Surviving entries also report an unknown outcome, because they commit under the next leader.
         let mut unknown: Vec<Waiting> = lost.into_iter().filter_map(|(_, w)| w).collect();
         unknown.extend(log.tail.iter_mut().filter_map(|(_, w)| w.take()));
         drop(log);
@@ -466,7 +464,7 @@ impl Cluster {
         }
     }
 
-    /// Elects `node` while the old leader goes on believing in its term, until [`Cluster::exorcise`].
+    /// Elects `node` without informing the old leader, until [`FakeCluster::notify_stale_leaders`] is called.
     pub fn elect_unseen(&self, node: u64) {
         let mut log = self.shared.log.lock();
         if let Some(old) = log.leader.filter(|old| *old != node) {
@@ -482,7 +480,7 @@ impl Cluster {
         self.elect(node);
     }
 
-    /// Old leaders learn that they lead no more.
+    /// Informs old leaders that they were deposed.
     pub fn exorcise(&self) {
         let ghosts = std::mem::take(&mut self.shared.log.lock().ghosts);
         for waiting in ghosts.into_values().flat_map(|ghost| ghost.waiting) {
@@ -493,7 +491,7 @@ impl Cluster {
         }
     }
 
-    /// Effects to the leader's office are lost, as by an overflow.
+    /// Makes a node lose effects, as if its inbox had overflowed.
     pub fn lose_effects(&self, node: usize) {
         self.leaders[node].lose_effects();
     }
@@ -503,7 +501,7 @@ impl Cluster {
         self.shared.log.lock().leader.is_some()
     }
 
-    /// The leader that is in office, waiting for one.
+    /// Waits until a leader is ready, and returns it.
     pub async fn leader(&self) -> Arc<Leader> {
         loop {
             let leads = self.shared.log.lock().leader;
@@ -521,7 +519,7 @@ impl Cluster {
         Arc::clone(&self.shared.replicas[leads as usize])
     }
 
-    /// What an API of `node` stands on.
+    /// Returns the dependencies needed to build an API for `node`.
     pub fn node_parts(&self, node: usize) -> (Arc<dyn Consensus>, Arc<Replica>, Arc<dyn Runtime>) {
         let id = node as u64;
         let consensus = FakeConsensus {
@@ -537,12 +535,12 @@ impl Cluster {
         (Arc::new(consensus), replica, Arc::new(runtime))
     }
 
-    /// Looks at what went through the log.
+    /// Inspects the record of committed commands.
     pub fn witness<T>(&self, look: impl FnOnce(&Witness) -> T) -> T {
         look(&self.shared.log.lock().seen)
     }
 
-    /// Every node's state is sound and all are equal.
+    /// Asserts that every node's state passes verification and that all are equal.
     pub fn check(&self) {
         let mut images = BTreeSet::new();
         for replica in &self.shared.replicas {

@@ -1,4 +1,4 @@
-//! The leader as a black box over a fake log: what callers and workers see, and what goes through the log.
+//! Tests the leader as a black box on a fake Raft log, by checking responses and committed commands.
 
 mod brakes;
 mod claims;
@@ -82,7 +82,7 @@ fn submission(queue: &QueueId, due_at: Timestamp, template: JobTemplate) -> Enve
     ))))
 }
 
-/// Submits executions due `at` and answers their ids.
+/// Submits executions that are due at `at`, and returns their ids.
 async fn submit(leader: &Arc<Leader>, name: &str, at: Timestamp, count: usize) -> Vec<ExecutionId> {
     let queue = queue(name);
     let mut ids = Vec::new();
@@ -104,7 +104,7 @@ fn schedule_spec(rule: RuleSpec) -> ScheduleSpec {
     ScheduleSpec::new(template(), rule)
 }
 
-/// Puts a schedule as an action would: settle, read, plan, submit.
+/// Writes a schedule as the API does: fires due occurrences, reads, plans and submits.
 async fn put_schedule(
     leader: &Arc<Leader>,
     cluster: &Cluster,
@@ -146,7 +146,7 @@ fn compiled(rule: &RuleSpec, name: &str) -> Compiled {
     Compiled::new(rule, &ZoneData::bundled(), &identity).expect("a good rule")
 }
 
-/// A call that goes on by itself.
+/// Runs a request in a background task.
 fn begin<C>(leader: &Arc<Leader>, call: impl FnOnce(Arc<Leader>) -> C) -> JoinHandle<C::Output>
 where
     C: Future<Output: Send> + Send + 'static,
@@ -193,14 +193,14 @@ fn value(leader: &Leader, name: &str) -> f64 {
     value.expect("a metric with one number")
 }
 
-/// A counter over all nodes and labels.
+/// The sum of a counter over all nodes and labels.
 fn total(leaders: &[Arc<Leader>], name: &str) -> f64 {
     let figures = leaders.iter().flat_map(|leader| leader.figures());
     let of_it = figures.filter(|f| f.metric.name == name);
     of_it.filter_map(|f| f.value.number()).sum()
 }
 
-/// Carries out commands, none of which is refused.
+/// Submits commands and asserts that none is rejected.
 async fn carry_out(leader: &Arc<Leader>, commands: impl IntoIterator<Item = Envelope>) {
     let mut commands = commands.into_iter().peekable();
     while commands.peek().is_some() {

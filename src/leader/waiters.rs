@@ -1,8 +1,8 @@
-//! Callers that wait for an execution to become final.
+//! Wakes requests that wait for an execution to finish (`wait_ms`), as soon as this node applies the final state.
 //!
-//! Purpose: answer `wait_ms` the moment the final state is applied, on whatever node the caller is. Callers:
-//! [`crate::Leader`]; the apply thread tells it what became final.
-//! Invariants: a caller registers before it looks at the state, so no end falls between; at most [`WAITERS_MAX`] wait.
+//! Invariants:
+//! 1. A request registers before it reads the state, so it cannot miss the end of the execution.
+//! 2. At most [`WAITERS_MAX`] requests wait at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use punctual_base::ids::{ExecutionId, TenantNo};
 
-/// Callers that may wait at once on one node.
+/// Maximum number of waiting requests on one node.
 pub const WAITERS_MAX: usize = 50_000;
 
 type Name = (ExecutionId, TenantNo);
@@ -24,11 +24,11 @@ struct Waiting {
     count: usize,
 }
 
-/// See the module. Clones share it.
+/// The requests that wait for executions to finish. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct FinalWaiters(Arc<Mutex<Waiting>>);
 
-/// One caller's place; leaving it unregisters.
+/// One request's registration. Dropping it unregisters the request.
 #[derive(Debug)]
 pub struct Place {
     waiters: FinalWaiters,
@@ -38,7 +38,7 @@ pub struct Place {
 }
 
 impl FinalWaiters {
-    /// Takes a place, or `None` when too many wait already. Look at the state after this call, not before.
+    /// Registers a waiter, or returns `None` if there are too many. Read the execution's state only after this call.
     #[must_use]
     pub fn register(&self, tenant: TenantNo, execution: ExecutionId) -> Option<Place> {
         let (tell, told) = oneshot::channel();
@@ -60,7 +60,7 @@ impl FinalWaiters {
         })
     }
 
-    /// Tells those who wait for it that an execution is final.
+    /// Wakes the requests that wait for this execution.
     pub fn announce(&self, tenant: TenantNo, execution: &ExecutionId) {
         let mut waiting = self.0.lock();
         if waiting.count == 0 {
@@ -75,7 +75,7 @@ impl FinalWaiters {
         }
     }
 
-    /// Tells everybody to look again.
+    /// Wakes all waiters, so that they read the state again.
     pub fn announce_all(&self) {
         let all = std::mem::take(&mut *self.0.lock()).by_name;
         for tell in all.into_values().flat_map(BTreeMap::into_values) {
@@ -83,13 +83,11 @@ impl FinalWaiters {
         }
     }
 
-    /// Callers waiting.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.lock().count
     }
 
-    /// Whether nobody waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -97,7 +95,7 @@ impl FinalWaiters {
 }
 
 impl Place {
-    /// Resolves when the execution is final, or when everybody is to look again.
+    /// Waits until the execution has finished or all waiters are woken.
     pub async fn told(&mut self) {
         let _told_or_dropped = (&mut self.told).await;
     }

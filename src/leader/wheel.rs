@@ -1,12 +1,11 @@
-//! The hierarchical timing wheel (Varghese & Lauck, scheme 7): who must be woken when.
+//! Implements a hierarchical timing wheel (Varghese & Lauck, scheme 7), which inserts, cancels and expires timers in
+//! O(1). The leader uses it for due times and lease deadlines.
 //!
-//! Purpose: insert, cancel and expire in O(1), whatever the number of entries. Callers: the office, for the near part
-//! of the due index and for lease deadlines; the claims of waiting workers keep their own deadlines.
 //! Invariants:
-//! 1. An entry never expires before its time, and at the first [`Wheel::advance`] to its tick ([`TICK`]) or later.
-//! 2. Three levels of 32 slots span five minutes and a half; an entry beyond that waits in the last slot and is placed
-//!    again from there, so any distance is allowed.
-//! 3. A [`Key`] of an entry that expired or was cancelled is never mistaken for a later one.
+//! 1. An entry never expires early. It expires at the first [`TimingWheel::advance`] that reaches its tick ([`TICK`]).
+//! 2. Three levels of 32 slots span five and a half minutes. A later entry waits in the last slot and is reinserted
+//!    from there, so any delay is allowed.
+//! 3. The [`TimerKey`] of an expired or cancelled entry never matches a later entry.
 //!
 //! ```text
 //! level 0: 32 slots of one tick      (10 ms)     expires
@@ -17,18 +16,18 @@
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_base::width;
 
-/// Resolution of the wheel, usually.
+/// Default resolution of the timing wheel.
 pub const TICK: Millis = Millis(10);
 const SLOT_BITS: u32 = 5;
 const SLOTS: usize = 1 << SLOT_BITS;
 const LEVELS: usize = 3;
 /// Ticks that the three levels span.
 const SPAN: u64 = 1 << (SLOT_BITS * 3);
-/// List of entries whose tick has passed at insert; after the slots of all levels.
+/// Index of the list for entries that were already due when inserted. It follows the slots of all levels.
 const OVERDUE: usize = LEVELS * SLOTS;
 const NONE: u32 = u32::MAX;
 
-/// Names an entry until it expires or is cancelled.
+/// Identifies an entry until it expires or is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     place: u32,
@@ -59,7 +58,7 @@ pub struct Wheel<T> {
     tick: Millis,
 }
 
-/// The resolution for entries by `clock`: exact for one that people move to the very instant that they want to see.
+/// The wheel's resolution for `clock`. A manual clock gets one millisecond, because users set it to exact due times.
 #[must_use]
 pub fn tick_for(clock: &dyn Clock) -> Millis {
     match clock.is_manual() {
@@ -69,7 +68,7 @@ pub fn tick_for(clock: &dyn Clock) -> Millis {
 }
 
 impl<T> Wheel<T> {
-    /// An empty wheel that stands at `now`, with a resolution of `tick`.
+    /// Creates an empty wheel at time `now`, with a resolution of `tick`.
     #[must_use]
     pub fn new(now: Timestamp, tick: Millis) -> Self {
         Self {
@@ -93,19 +92,17 @@ impl<T> Wheel<T> {
         Timestamp::MIN.plus(Millis(tick.saturating_mul(self.tick.0)))
     }
 
-    /// Entries in it.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it holds nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Adds an entry that expires `at`; at the next advance if that has passed.
+    /// Adds an entry that expires at `at`, or at the next advance if that time has passed.
     pub fn insert(&mut self, at: Timestamp, item: T) -> Key {
         let place = match self.free.pop() {
             Some(place) => place,
@@ -144,8 +141,8 @@ impl<T> Wheel<T> {
         self.release(key.place)
     }
 
-    /// Moves to `now` and hands out what has expired, by tick; within a tick in no promised order. A `now` in the past
-    /// hands out only what was overdue at insert.
+    /// Advances to `now` and appends the expired entries to `out`, ordered by tick only. If `now` is in the past, only
+    /// entries that were overdue when inserted expire.
     pub fn advance(&mut self, now: Timestamp, out: &mut Vec<T>) {
         self.drain(OVERDUE, out);
         let target = now.since(Timestamp::MIN).0 / self.tick.0;
@@ -171,7 +168,7 @@ impl<T> Wheel<T> {
         self.next_event().map(|tick| self.time_of(tick))
     }
 
-    /// The next tick at which a slot of level 0 expires or one above moves down.
+    /// The next tick at which a level 0 slot expires, or a higher slot's entries move down a level.
     fn next_event(&self) -> Option<u64> {
         let mut next: Option<u64> = None;
         for (level, occupied) in (0_u32..).zip(self.occupied) {
@@ -202,7 +199,7 @@ impl<T> Wheel<T> {
         level as usize * SLOTS + width::to_usize(slot)
     }
 
-    /// Moves the slot of `level` whose block begins now down to where its entries belong.
+    /// If a slot of `level` starts at the current tick, redistributes its entries to the lower levels.
     fn cascade(&mut self, level: u32, out: &mut Vec<T>) {
         let shift = SLOT_BITS * level;
         if !self.current.is_multiple_of(1 << shift) {
@@ -237,7 +234,7 @@ impl<T> Wheel<T> {
         self.heads.get(list).copied().unwrap_or(NONE)
     }
 
-    /// Detaches a whole list and answers its first node.
+    /// Detaches a whole list and returns its first node.
     fn take_list(&mut self, list: usize) -> u32 {
         let first = self.head(list);
         self.set_ends(list, NONE, NONE);
@@ -290,7 +287,7 @@ impl<T> Wheel<T> {
         self.set_ends(list, head, if next == NONE { prev } else { tail });
     }
 
-    /// Frees an unlinked node and answers its item.
+    /// Frees an unlinked node and returns its item.
     fn release(&mut self, place: u32) -> Option<T> {
         let node = self.nodes.get_mut(place as usize)?;
         node.generation = node.generation.wrapping_add(1);
@@ -378,7 +375,7 @@ mod tests {
     }
 
     proptest! {
-        /// The model: a sorted map of ticks. Source of the property: the module's invariants 1 and 3.
+        /// Checks the module's invariants 1 and 3 against a simple sorted map of ticks.
         #[test]
         fn it_behaves_as_a_sorted_map(ops in proptest::collection::vec(op(), 1..200)) {
             let mut now = start();

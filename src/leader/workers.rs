@@ -1,10 +1,11 @@
-//! Workers that this leader has seen: what they ask for, and whether they were told to stop.
+//! Tracks the workers that this leader has seen, their last claims, and whether they are draining. The list is in
+//! memory only, so a new leader starts with an empty one.
 //!
-//! The list is in memory only, so a new leader starts with an empty one. Callers: [`crate::Leader`].
 //! Invariants:
-//! 1. Callers choose worker ids freely, so a worker is identified by its id and its [`Owner`]. Using another tenant's worker id
-//!    has no effect on that tenant's worker.
-//! 2. The list holds at most [`WORKERS`] entries. When it is full, the tenant with the most entries loses its oldest one.
+//! 1. Clients choose worker ids freely, so a worker is identified by its id and its [`WorkerOwner`]. Using another
+//!    tenant's worker id has no effect on that tenant's worker.
+//! 2. The list holds at most [`WORKERS`] entries. When it is full, the tenant with the most entries loses its oldest
+//!    one.
 
 mod hosts;
 
@@ -19,7 +20,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::host::NoteHosts;
 use punctual_model::lease::Lease;
 
-/// An entry counts once more for every so many bytes of its queues, kinds and labels.
+/// A worker counts as one extra entry per this many bytes of its queues, kinds and labels.
 const ENTRY_BYTES: usize = 1_024;
 /// Approximate memory of a name in a set, besides its text.
 const NAME_OVERHEAD: usize = 32;
@@ -30,11 +31,12 @@ pub type Owner = Option<Arc<TokenScope>>;
 /// The tenants and queues that a token can access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenScope {
-    /// The share of the worker list that it uses; `None` for tokens that can access all tenants.
+    /// Whose share of the worker list this token's workers count against. `None` for tokens that can access all
+    /// tenants.
     pub share: Option<Arc<str>>,
-    /// Names and prefixes; `None`: all.
+    /// Tenant names and name prefixes. `None` means all tenants.
     pub tenants: Option<Vec<String>>,
-    /// Names and prefixes; `None`: all.
+    /// Queue names and name prefixes. `None` means all queues.
     pub queues: Option<Vec<String>>,
 }
 
@@ -44,9 +46,9 @@ pub type WorkerKey = (WorkerId, Owner);
 /// Limits a sign-off to the leases that its caller can access. The default covers all leases.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseScope {
-    /// `None`: all.
+    /// `None` means all tenants.
     pub tenants: Option<BTreeSet<TenantNo>>,
-    /// `None`: all.
+    /// `None` means all queues.
     pub queues: Option<BTreeSet<QueueNo>>,
 }
 
@@ -60,7 +62,7 @@ impl LeaseScope {
     }
 }
 
-/// What a worker's last claim asked for.
+/// The queues and filter of a worker's last claim.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 struct Asked {
     has_claimed: bool,
@@ -80,7 +82,7 @@ impl Asked {
     }
 }
 
-/// One entry. It is cheap to clone, because the leader waits while the list is copied.
+/// One worker's entry in the list. It must be cheap to clone, because the leader waits while the list is copied.
 #[derive(Clone, Debug)]
 pub struct Seen {
     asked: Arc<Asked>,
@@ -91,7 +93,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// The public form, with `leased` still zero.
+    /// Converts the entry to its public type. The caller fills in `leased`.
     pub(crate) fn describe(&self, (worker, owner): WorkerKey) -> WorkerSeen {
         WorkerSeen {
             worker,
@@ -150,7 +152,7 @@ impl Workers {
         asked: Option<Asked>,
         polls: u32,
     ) -> bool {
-        // Within a second the order of entries does not matter.
+        // Fast path: do not reorder an unchanged entry that was updated within the last second.
         if let Some(seen) = self.seen.get_mut(key)
             && now.since(seen.last_seen_at).0 < 1_000
             && asked.as_ref().is_none_or(|asked| *asked == *seen.asked)

@@ -1,6 +1,5 @@
-//! What may take one more lease, and whose turn it is, read from memory.
-//!
-//! Callers: `leader::admission`. Apply judges again by the same gates ([`punctual_state::gates`]).
+//! Checks from the in-memory state whether pauses and limits allow another lease, and looks up fairness settings. The
+//! state machine checks the same grant conditions again when it applies the grant.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +14,18 @@ use punctual_state::brakes;
 use punctual_state::gates::{self, Subject};
 use punctual_state::resident::Resident;
 
-/// Whether something may take one more lease.
+/// Whether a queue or tenant may get another lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
     Open,
-    /// Until something is freed or changed.
+    /// Blocked until a lease ends or a setting changes.
     Shut,
-    /// Until then.
+    /// Blocked until this time.
     Until(Timestamp),
 }
 
 impl Admission {
-    /// Whether anything of `queue` may take one more lease.
+    /// Checks whether the queue's and the cluster's limits allow another lease in `queue`.
     pub(super) fn queue_gate(
         &mut self,
         resident: &Resident,
@@ -96,7 +95,7 @@ impl Admission {
     }
 }
 
-/// What the first gate that is not open says.
+/// Evaluates grant conditions in order. The first one that blocks decides the result.
 fn judge(
     gates: &[gates::Gate],
     resident: &Resident,
@@ -110,13 +109,14 @@ fn judge(
     }
 }
 
-/// How far picks have spent the brakes of kinds and keys. Grants under way are not counted by kind or key; without this, every
-/// waiting worker would be picked a whole batch for each probe, for apply to refuse.
+/// How much of each circuit breaker's rate the picked jobs have used, for breakers on kinds and keys. Without this,
+/// each trial slot would make the leader pick a full batch for every waiting worker, which the state machine would
+/// reject.
 #[derive(Debug, Default)]
 pub(super) struct Picked(BTreeMap<BrakeScope, u64>);
 
 impl Picked {
-    /// What one more pick meets at each brake that is not released.
+    /// For each active circuit breaker, returns its usage after one more pick, or the time until which it blocks.
     fn take<'a>(
         &self,
         resident: &'a Resident,
@@ -130,7 +130,7 @@ impl Picked {
         })
     }
 
-    /// Counts an item that nothing held.
+    /// Counts a picked job against its circuit breakers.
     pub(super) fn add(&mut self, resident: &Resident, now: Timestamp, item: &ReadyItem) {
         let taken = self.take(resident, now, subject_of(item.tenant, &item.hint));
         let spent: Vec<_> = taken
@@ -139,7 +139,7 @@ impl Picked {
         self.0.extend(spent);
     }
 
-    /// What holds an item back while others of its line may go, and until when.
+    /// Returns the kind or concurrency key that blocks this job, if any, and the time when the block ends, if known.
     pub(super) fn held_by(
         &self,
         resident: &Resident,
@@ -177,7 +177,7 @@ pub(super) fn subject_of(tenant: TenantNo, item: &LineValue) -> Subject<'_> {
     }
 }
 
-/// Whether the concurrency key of an item may hold it back: it has limits or a brake.
+/// Whether the job's concurrency key has a limit or a circuit breaker.
 pub(super) fn is_limited(resident: &Resident, tenant: TenantNo, item: &LineValue) -> bool {
     let Some(key) = &item.concurrency_key else {
         return false;

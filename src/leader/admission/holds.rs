@@ -1,7 +1,7 @@
-//! Holds inside a line, by a kind or a key, and what ends each.
+//! Tracks ready jobs that are blocked by their kind or concurrency key, and unblocks them.
 //!
-//! Callers: `leader::admission`; the office tells of every answered pick. Invariant: a hold ends at its time, with a lease of its
-//! key, with the answer to a pick that it counted, or at a review. Ending one too early costs another look.
+//! Invariant: a block ends when its timer fires, a lease with its key ends, a grant that it counted gets its outcome,
+//! or limits change. Ending a block too early only costs another check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::gates::{self, Gate, Subject};
 use punctual_state::resident::Resident;
 
-/// The gates that count the leases of a concurrency key.
+/// The grant conditions that count the leases of a concurrency key.
 const OF_KEY: &[Gate] = &[
     Gate::KeyLimit,
     Gate::QueueKeyLimit,
@@ -23,18 +23,18 @@ const OF_KEY: &[Gate] = &[
     Gate::KeyRate,
 ];
 
-/// A kind, or a key with its tenant.
+/// Identifies what a limit counts: a job kind, or a concurrency key with its tenant.
 type Counted = (Option<TenantNo>, HeldBy);
 
 #[derive(Debug, Default)]
 struct Picks {
     items: BTreeSet<(TenantNo, ExecutionId)>,
-    /// Lines that wait for the answer to one of them.
+    /// Ready queues that are blocked until one of these grants gets its outcome.
     lines: BTreeSet<(QueueNo, TenantNo)>,
 }
 
-/// Grants under way by kind and key, where a limit counts them. Without this, a claim would be filled with jobs that apply
-/// rejects, and come back short although other jobs are ready.
+/// Grants in flight for each kind and concurrency key that has a limit. Without this, a claim would be filled with jobs
+/// that the state machine rejects, and would return too few although other jobs are ready.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay(BTreeMap<Counted, Picks>);
 
@@ -68,7 +68,7 @@ impl UnderWay {
         }
     }
 
-    /// What holds an item back because of them.
+    /// Returns the job's kind or concurrency key if grants in flight have used up its limit.
     pub(super) fn held_by(
         &mut self,
         resident: &Resident,
@@ -103,7 +103,7 @@ impl UnderWay {
 }
 
 impl Admission {
-    /// A pick was granted or refused. Answers the queues that may serve again.
+    /// Records that a picked job was granted or rejected. Returns the queues that may have jobs to grant again.
     pub fn landed(&mut self, item: &ReadyItem) -> BTreeSet<QueueNo> {
         let mut queues = std::mem::take(&mut self.behind_cluster);
         if self.under_way.0.is_empty() {
@@ -123,7 +123,7 @@ impl Admission {
         queues
     }
 
-    /// Remembers what ends a hold in a line: a time, or the end of a lease that has the same key.
+    /// Records when to unblock a kind or key: at `until`, or when a lease with the same key ends.
     pub(super) fn note_hold(
         &mut self,
         (queue, tenant): (QueueNo, TenantNo),

@@ -1,6 +1,4 @@
-//! Places in the order of a queue's tenants: taken, lost, given back.
-//!
-//! Callers: `leader::admission`.
+//! Maintains the order in which a queue's tenants are served. Blocked tenants leave the order until they are unblocked.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +9,14 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 
 impl Admission {
-    /// Lower for a queue that has not been served for longer.
+    /// Sequence number of the last pick from `queue`. The least recently served queue has the lowest.
     #[must_use]
     pub fn last_pick(&self, queue: QueueNo) -> u64 {
         self.queues.get(&queue).map_or(0, |lines| lines.last_pick)
     }
 
-    /// Changes a line and gives it the seat that follows; forgets it when nothing of it is left.
+    /// Applies `change` to a tenant's entry and updates its place in the serving order. Removes the entry once it is
+    /// idle.
     pub(super) fn with(
         &mut self,
         queue: QueueNo,

@@ -1,6 +1,4 @@
-//! What became of picks, and of the leases that they grew into.
-//!
-//! Callers: the office.
+//! Updates the admission state when a grant succeeds or is rejected, and when a lease ends.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +12,13 @@ use punctual_model::policy::RateLimit;
 use punctual_state::resident::Resident;
 
 impl Admission {
-    /// A picked item was granted. Answers the queues that may serve again.
+    /// Records that a picked job was granted. Returns the queues that may have jobs to grant again.
     pub fn granted(&mut self, queue: QueueNo, tenant: TenantNo) -> BTreeSet<QueueNo> {
         self.settle_one(queue, tenant)
     }
 
-    /// A picked item was not granted; it goes back to its line unless it has left it. Answers the queues that may serve
-    /// again.
+    /// Records that a picked job was not granted, and puts it back if it is still ready. Returns the queues that may
+    /// have jobs to grant again.
     pub fn refused(
         &mut self,
         resident: &Resident,
@@ -91,19 +89,20 @@ impl Admission {
                 self.tenant_granting.remove(&tenant);
             }
         }
-        // Between apply and this call the grant counted twice: whoever was shut out by that gets another look.
+        // Since it was applied, the grant has counted both as a lease and as in flight. That may have blocked the
+        // tenant.
         self.free_tenant(tenant)
     }
 
-    /// A claim reports the end of a lease. It counts against its tenant's share no more: else the slot that it frees would go
-    /// to another tenant, and slow work would get more than its weight.
+    /// Stops counting a lease against its tenant's share once a claim reports its end. Otherwise the freed slot would
+    /// go to another tenant, and tenants with slow jobs would get more than their weight.
     pub fn ending(&mut self, lease: &Lease) {
         self.with(lease.queue, lease.tenant, |s| {
             s.ending.insert(lease.execution.clone());
         });
     }
 
-    /// A lease ended, of this concurrency key. Answers the queues that may serve again.
+    /// Records that a lease with concurrency key `key` ended. Returns the queues that may have jobs to grant again.
     pub fn freed(
         &mut self,
         queue: QueueNo,

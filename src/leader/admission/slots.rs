@@ -1,6 +1,6 @@
-//! Each tenant's share of a worker that runs the HTTP jobs of all tenants.
+//! Limits each tenant's share of the slots of a worker that runs the HTTP jobs of all tenants.
 //!
-//! Fair queueing alone does not help here: slow requests of one tenant would fill every slot and keep it.
+//! Fair queueing alone is not enough: one tenant's slow requests would eventually occupy every slot.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct SlotShares {
 }
 
 impl SlotShares {
-    /// For a worker with so many slots.
+    /// Counts the leases that `worker` holds for each tenant. `slots` is its total number of slots.
     #[must_use]
     pub fn of(resident: &Resident, worker: &WorkerId, slots: u64) -> Self {
         let mut shares = Self {

@@ -1,4 +1,4 @@
-//! Fairness, limits, rates and pauses, against a memory that the tests change as apply would.
+//! Tests fairness, limits, rates and pauses. The tests change the in-memory state as the state machine would.
 
 use super::*;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId};
@@ -111,7 +111,7 @@ impl Bench {
         self.admission.pick(&self.resident, at, Q, &mut want)
     }
 
-    /// What apply would do with grants: count them.
+    /// Counts the jobs as leased, as the state machine would.
     fn grant(&mut self, items: &[ReadyItem]) {
         for item in items {
             let usage = self.resident.usage.entry(item.tenant).or_default();
@@ -356,7 +356,7 @@ fn an_unforeseen_refusal_is_not_tried_in_a_hot_loop() {
     assert_eq!(bench.pick_at(wake, 1, 1 << 20).len(), 1);
 }
 
-/// One entry ends two of three leases: the state counts one before the leader hears of the first.
+/// One log entry ends two of three leases. The state's count drops to one before the leader handles the first effect.
 #[test]
 fn leases_of_before_an_election_that_end_together_are_counted_out_once() {
     let (mut bench, tenant) = (Bench::new(&[1]), TenantNo(2));

@@ -1,17 +1,18 @@
-//! The offset between the stamps and the wall clock.
+//! Maintains the offset between log time and the wall clock. An accepted correction of the wall clock changes the
+//! offset, so that log time continues at normal speed. [`LogTimeClock::wall`] applies the offset.
 //!
-//! Purpose: a wall clock that was set, and is believed, moves the offset; stamps go on at their speed. Callers: the stamp clock,
-//! which reads the wall clock only through [`StampClock::wall`]; the office as it begins.
-//! Invariant: a gap that this process has not measured itself is an outage, not a correction: stamps leap over it.
+//! Invariant: a gap that this process did not observe itself counts as an outage, not a correction, so log time jumps
+//! over it.
 
 use super::{PeerVerdict, Rate, StampClock, elapsed, has_begun, is_near};
 use punctual_base::time::{Millis, Timestamp};
 
-/// So long after a node alone had to take its clock's word, the time service may still set it back.
+/// After a single node first trusts its unconfirmed clock, time synchronisation may set the clock back for this long.
 const FIRST_SETTING: Millis = Millis::minutes(10);
-/// By how much: more than any time zone that a hardware clock may be in.
+/// Maximum size of that initial step back. It exceeds any time zone offset of a hardware clock.
 const FIRST_SETTING_MAX: Millis = Millis::days(1);
-/// Whatever the bounds are: a follower knows the log's time only to a second or two, and a correction plans every schedule anew.
+/// Smallest clock step that counts as a correction, regardless of settings. A follower knows log time only to within a
+/// second or two, and each correction replans every schedule.
 const CORRECTION_MIN: Millis = Millis::secs(5);
 
 #[derive(Debug, Default)]
@@ -20,12 +21,12 @@ pub(super) struct Calendar {
     offset: i64,
     /// Log time at monotonic zero, as of when this process last saw log and wall clock agree.
     pub(super) steady: Option<Timestamp>,
-    /// When the wall clock was believed because there was nothing to compare it with.
+    /// When the wall clock was trusted because there was nothing to compare it with.
     pub(super) assumed: Option<Millis>,
 }
 
 impl StampClock {
-    /// The wall clock as log time.
+    /// The wall clock, converted to log time.
     pub(super) fn wall(&self) -> Timestamp {
         self.clock.wall().shifted(self.calendar.offset)
     }
@@ -34,10 +35,10 @@ impl StampClock {
         at.shifted(-self.calendar.offset)
     }
 
-    /// Takes the offset of the replicated state; out of office only.
+    /// Adopts the offset from the replicated state. Call only while not leading.
     pub fn set_offset(&mut self, offset: i64) {
         if std::mem::replace(&mut self.calendar.offset, offset) != offset {
-            // The others' clocks may have moved trusted time before the correction came.
+            // The other nodes' clocks may have moved trusted time before the correction arrived.
             self.zero = self.calendar.steady.or(self.zero);
         }
     }
@@ -46,7 +47,7 @@ impl StampClock {
         CORRECTION_MIN.max(Millis(self.bounds.skew.0.saturating_mul(2)))
     }
 
-    /// A new entry and the wall clock, each as its time at monotonic zero.
+    /// Records whether a new log entry agrees with the wall clock. Both are given as their time at monotonic zero.
     pub(super) fn note_entry(&mut self, entry: Timestamp, wall: Timestamp) {
         let (steady, leap) = (self.calendar.steady, self.correction_min());
         self.calendar.steady = match is_near(entry, wall, leap) {
@@ -64,8 +65,9 @@ impl StampClock {
                 .is_some_and(|at| elapsed(now, at) < FIRST_SETTING)
     }
 
-    /// After [`StampClock::take_office`] and before the first stamp: the offset that this office has to log, if it is a new one.
-    /// `is_read`: every member reads that command.
+    /// Returns the new offset that the leader must replicate, if the clock was corrected. Call after
+    /// [`LogTimeClock::become_leader`] and before the first timestamp. `is_read` says whether every member supports
+    /// that command.
     pub fn correct(&mut self, replicated: Timestamp, is_read: bool) -> Option<i64> {
         let Rate::Wall { zero, .. } = self.rate else {
             return None;
@@ -84,7 +86,8 @@ impl StampClock {
         }
         self.calendar.offset += going.millis() - zero.millis();
         self.calendar.steady = Some(going);
-        // A smaller one needed nobody's word, so steps back and forth must not add up.
+        // Smaller steps are unconfirmed, so they must not move trusted time: repeated steps could add up to a large
+        // jump.
         if is_leap {
             self.trust(going, now);
         }

@@ -1,4 +1,4 @@
-//! The table of ARCHITECTURE.md, row by row, and what stamps do in between.
+//! Tests each row of the clock table in ARCHITECTURE.md, and how timestamps advance between elections.
 
 use parking_lot::Mutex;
 
@@ -45,8 +45,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// A process that starts at T on a machine that has been up for `up` milliseconds. `kept`: what the wall clock said at T
-    /// by what was kept.
+    /// Starts a process at `T` on a machine that has been up for `up` milliseconds. `kept` is the saved trusted time,
+    /// in milliseconds relative to `T`.
     fn start(verdict: PeerVerdict, up: u64, kept: Option<i64>) -> Self {
         let hands = Arc::new(Hands(Mutex::new((T, up))));
         let says = Arc::new(Says(Mutex::new(verdict)));
@@ -61,10 +61,10 @@ impl Bench {
         }
     }
 
-    /// In office since T, with a wall clock that was right.
+    /// A node that became leader at `T` with a correct wall clock.
     fn leading(verdict: PeerVerdict) -> Self {
         let mut bench = Self::start(Agree, 5_000, None);
-        // It has heard the others for a while.
+        // Skip the initial wait for the other nodes' clocks.
         bench.stamps.begun = Millis(0);
         bench.stamps.observe(at(-10));
         bench.says(verdict);
@@ -83,7 +83,7 @@ impl Bench {
         hands.1 += real;
     }
 
-    /// The next stamp, from T on.
+    /// The next timestamp, in milliseconds after `T`.
     fn stamp(&mut self) -> i64 {
         let at = self.stamps.stamp();
         assert!(at >= self.last, "stamps never go back");
@@ -91,24 +91,24 @@ impl Bench {
         at.millis() - T
     }
 
-    /// [`Bench::pass`], then a stamp.
+    /// Lets time pass, then returns the next timestamp.
     fn later(&mut self, real: u64, jump: i64) -> i64 {
         self.pass(real, jump);
         self.stamp()
     }
 
-    /// Whether time follows the wall clock, and how far that is ahead.
+    /// Returns whether time follows the wall clock, and how far the wall clock is ahead.
     fn state(&mut self) -> (bool, i64) {
         let state = self.stamps.state();
         (state.accepted, state.ahead_ms)
     }
 }
 
-/// What a node does that is elected while its wall clock is off.
+/// Checks the decision of a node that is elected while its wall clock is wrong.
 #[test]
 fn who_may_lead_and_by_which_clock() {
-    // How far the wall clock is off, the others' clocks, the answer, and whether time follows the wall clock when the
-    // node has to lead all the same.
+    // Columns: the wall clock's error, the peers' verdict, the expected decision, and whether time follows the wall
+    // clock if the node must lead anyway.
     let rows = [
         (0, Unknown, Standing::Leads, true),
         (59_000, Unknown, Standing::Leads, true),
@@ -166,7 +166,7 @@ fn without_a_word_time_goes_on_at_its_speed_until_there_is_one() {
     assert_eq!(bench.state(), (false, HOUR));
     assert_eq!(bench.later(3 * 60_000, 0), 180_010);
     assert!(!bench.stamps.is_outdated(), "nothing has changed");
-    // A majority agrees: the office ends, and the next one follows the wall clock.
+    // Once a majority agrees, leadership restarts and time follows the wall clock.
     bench.says(Agree);
     assert!(bench.stamps.is_outdated());
     assert_eq!(bench.stamps.take_office(at(180_010)), Standing::Leads);
@@ -197,17 +197,17 @@ fn an_operator_vouches_for_the_clock_as_it_is_and_for_no_later_leap() {
     }
 }
 
-/// A process that was stopped for a week and starts alone: how long the machine was up, what was kept, the wall clock's
-/// error, and whether it is believed.
+/// A single node starts after a week of downtime. Columns: the machine's uptime, whether trusted time was saved, the
+/// wall clock's error, and whether the wall clock is accepted.
 #[test]
 fn a_node_without_others_starts_by_itself_when_its_machine_explains_the_gap() {
     const WEEK: i64 = 7 * 24 * HOUR;
     let rows = [
-        // The machine ran on and has counted the week.
+        // The machine kept running, so its monotonic clock covers the week.
         (WEEK as u64 + 1, true, 0, true),
         (WEEK as u64 + 1, true, HOUR, false),
         (WEEK as u64 + 1, true, -HOUR, false),
-        // The machine was off. Its clock is believed once there was time to set it.
+        // The machine was off. Its clock is accepted once it has had time to synchronise.
         (30_000, false, 0, false),
         (120_000, false, 0, true),
         (120_000, false, -2 * WEEK, false),
@@ -238,7 +238,7 @@ fn a_node_that_has_just_started_waits_for_the_others_clocks() {
         assert_eq!(bench.stamps.take_office(replicated), Standing::Leads);
         assert_eq!(bench.state(), (true, 0));
     }
-    // Nobody answers: a new cluster has nothing to lose by its own clock.
+    // No peer responds. A new cluster has no data at risk, so it may use its own clock.
     let mut bench = Bench::start(Unknown, 5_000, None);
     bench.pass(3_000, 0);
     assert_eq!(
@@ -257,7 +257,7 @@ fn small_steps_are_followed_and_do_not_add_up_to_a_leap_without_a_word() {
     assert_eq!(bench.later(100, 400), 600);
     assert_eq!(bench.later(1_000, -300), 1_300);
     assert!(!bench.stamps.is_outdated());
-    // Fifty seconds each hour: the second step is one too many.
+    // The clock gains fifty seconds each hour. The second step exceeds the limit.
     let mut ahead = 0;
     for step in 0..5 {
         bench.pass(3_600_000, 50_000);
@@ -268,7 +268,7 @@ fn small_steps_are_followed_and_do_not_add_up_to_a_leap_without_a_word() {
         assert_eq!(bench.state().0, step == 0, "{step}");
     }
     assert!((50_000..=60_500).contains(&ahead), "{ahead}");
-    // A second a day is what clocks do.
+    // A drift of one second per day is normal.
     let mut bench = Bench::leading(Alone);
     for day in 0..200 {
         bench.pass(24 * HOUR as u64, 1_000);
@@ -286,7 +286,7 @@ fn a_wall_clock_behind_makes_stamps_go_at_half_speed_until_it_is_met() {
     assert_eq!(bench.stamps.take_office(at(1_000)), Standing::Leads);
     assert_eq!(bench.state(), (true, -400));
     for step in 1..=100 {
-        // One millisecond at a time: halves must add up.
+        // Advance one millisecond at a time, to check that half milliseconds are not rounded away.
         assert_eq!(bench.later(1, 0), 1_000 + step / 2);
     }
     assert_eq!(bench.later(699, 0), 1_399);
@@ -299,7 +299,7 @@ fn what_another_leader_stamped_is_not_passed_below() {
     let mut bench = Bench::leading(Alone);
     bench.stamps.raise(at(1_000));
     assert_eq!(bench.later(100, 0), 1_000);
-    // The same without the wall clock: time goes on from there at once.
+    // When time follows the monotonic clock, it continues from the raised value immediately.
     bench.pass(0, HOUR);
     assert_eq!(bench.stamps.take_office(at(1_000)), Standing::Leads);
     bench.stamps.raise(at(5_000));
@@ -367,7 +367,7 @@ fn a_node_alone_follows_a_set_back_by_itself_only_soon_after_it_assumed_the_time
 fn a_small_set_back_slows_nothing_and_buys_no_step_forward() {
     let mut bench = Bench::leading(Alone);
     assert_eq!(bench.stamps.correct(at(0), true), None);
-    // The step of the wall clock, the new offset, whether it is believed, and the stamp a second later.
+    // Columns: the wall clock's step, the new offset, whether the clock is accepted, and the timestamp a second later.
     for (by, offset, accepted, stamp) in [
         (-40_000, Some(40_000), true, 1_000),
         (40_000, None, true, 42_000),

@@ -1,6 +1,4 @@
-//! Reading the stored due index in bounded pages.
-//!
-//! Callers: `leader::due_index`, the office's jobs. Pure over a view; it may block on the disk.
+//! Reads the stored due index in pages of limited size. Reads may block on the disk.
 
 use std::ops::ControlFlow;
 
@@ -11,33 +9,33 @@ use punctual_model::due::{DueEntry, Level};
 use punctual_store::due::{self, SHARDS};
 use punctual_store::{Direction, KeyRange, View};
 
-/// Entries of a page.
+/// Maximum number of entries in a page.
 pub const PAGE_ENTRIES: usize = 2_000;
-/// Rows that a page examines at most.
+/// Maximum number of rows examined for one page.
 const PAGE_ROWS: usize = 20_000;
 
-/// Where a read of the index goes on.
+/// A resumable scan of the due index.
 #[derive(Clone, Debug)]
 pub struct Scan {
     pub level: Level,
     /// Only this tenant's entries; `None`: all.
     pub tenant: Option<TenantNo>,
-    /// What is left to read, in reverse order.
+    /// The key ranges still to read, in reverse order.
     ranges: Vec<KeyRange>,
 }
 
-/// What one step of a [`Scan`] found.
+/// The result of one step of a [`DueScan`].
 #[derive(Debug)]
 pub struct Page {
     /// The entries, in the order of their keys.
     pub entries: Vec<DueEntry>,
-    /// What is left; `None`: nothing.
+    /// The remainder of the scan, or `None` if it is complete.
     pub rest: Option<Scan>,
 }
 
 impl Scan {
-    /// Everything of `level` in `from..to`. Whole buckets are one range; a bucket that is cut by a bound is one range a
-    /// shard, so that what lies outside (tombstones, mostly) is never walked over.
+    /// Scans all entries of `level` in `from..to`. Whole buckets form one key range. A partly covered bucket needs one
+    /// range per shard, so that rows outside the span (mostly tombstones) are never scanned.
     #[must_use]
     pub fn new(level: Level, from: Timestamp, to: Timestamp) -> Self {
         let mut ranges = Vec::new();
@@ -89,10 +87,10 @@ impl Scan {
         }
     }
 
-    /// Reads on. May block on the disk.
+    /// Reads the next page. May block on the disk.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading; [`Fault::Corrupt`] for a key that does not belong to the index.
+    /// Any read [`Fault`], or [`Fault::Corrupt`] for a key that does not belong to the index.
     pub fn read(mut self, view: &dyn View) -> Result<Page, Fault> {
         let mut entries = Vec::new();
         let mut rows = 0;
@@ -136,7 +134,7 @@ impl Scan {
     }
 }
 
-/// The bytes of a bucket's start if `at` is exactly that, else something else.
+/// Returns the bucket's start key if `at` is exactly the start of a bucket, and otherwise an empty key.
 fn prefix(level: Level, at: Timestamp) -> Vec<u8> {
     let offset = at.since(Timestamp::MIN).0;
     if offset.is_multiple_of(level.width().0) {
@@ -146,7 +144,7 @@ fn prefix(level: Level, at: Timestamp) -> Vec<u8> {
     }
 }
 
-/// One range a shard for the part of the bucket of `from` that lies before `to`.
+/// Appends one key range per shard, from `from` up to `to` or the end of the bucket, whichever comes first.
 fn cut(
     level: Level,
     from: Timestamp,

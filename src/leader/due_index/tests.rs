@@ -1,4 +1,4 @@
-//! Nothing of the index is missed, whatever is written while it is read.
+//! Tests that no entry of the due index is missed, even if the index is written while it is being read.
 
 use std::collections::BTreeSet;
 
@@ -79,15 +79,15 @@ proptest! {
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// An entry is written, so far ahead, of this tenant.
+    /// Writes an entry: the milliseconds until it is due, and its tenant.
     Write(u64, u32),
     /// One of the entries is deleted before its time.
     Delete(usize),
-    /// Time passes; due entries are handed out and done.
+    /// Advances time and processes the due entries.
     Pass(u64),
-    /// The reader takes a step.
+    /// Reads one page.
     Read,
-    /// An effect is lost on the way to the leader: it distrusts what it has.
+    /// Writes an entry but loses its effect, so the leader must reload the index.
     Lose(u64, u32),
 }
 
@@ -102,7 +102,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A leader's reader over a store, one page at a time.
+/// Reads the due index from a store one page at a time, as the leader does.
 struct Bench {
     store: MemStore,
     live: BTreeSet<DueEntry>,
@@ -208,7 +208,7 @@ proptest! {
                 }
             }
         }
-        // Quiet: read and work everything off; what is due must all have been handed out.
+        // Stop writing and process the backlog. Every due entry must then have been returned.
         for _ in 0..2_000 {
             let busy = bench.read();
             bench.pass(10);

@@ -1,4 +1,5 @@
-//! A claim on its way from its caller to the office and back.
+//! Handles the caller's side of a claim: waits for the response, loads payloads, and cleans up if the caller
+//! disconnects.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use punctual_model::command::outcome::Granted;
 use punctual_model::execution::StoredPayload;
 use punctual_store::{Family, keys};
 
-/// A claim on its way: when it is dropped, the office is told, and what was granted meanwhile is given back.
+/// A claim in progress. Dropping it cancels the claim and releases any leases that were granted meanwhile.
 pub(super) struct ClaimCall {
     shared: Arc<Shared>,
     pub(super) id: u64,
@@ -55,8 +56,8 @@ impl ClaimCall {
         Ok(claimed)
     }
 
-    /// Reads payloads that are stored apart. One that is gone belongs to an execution that has ended meanwhile: its
-    /// lease is over and is left out.
+    /// Loads payloads that are stored separately. A missing payload means that the execution has ended, so its lease is
+    /// left out.
     fn read_bodies(&self, claimed: &mut Claimed) {
         let store = self.shared.replica.store();
         let mut bodies = Vec::with_capacity(claimed.leases.len());

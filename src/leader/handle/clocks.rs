@@ -1,4 +1,4 @@
-//! What office and API ask of the clock.
+//! Gives the event loop and the API access to the leader's clock.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use punctual_base::time::Timestamp;
 use punctual_base::time::corrections::Corrections;
 
 impl Shared {
-    /// Takes over the corrections in the state, and answers its time.
+    /// Copies the clock corrections from the replicated state, and returns the last applied timestamp.
     pub(crate) fn replicated_time(&self) -> Timestamp {
         let resident = self.replica.resident();
         let corrections = &resident.cluster.corrections;
@@ -17,13 +17,13 @@ impl Shared {
         resident.applied.now
     }
 
-    /// Learns what to expect of the wall clock.
+    /// Updates trusted time from the replicated state and the other nodes' clocks.
     pub(crate) fn observe_clock(&self) {
         let replicated = self.replicated_time();
         self.clock.lock().observe(replicated);
     }
 
-    /// Keeps trusted time for the next start, when it has moved.
+    /// Saves trusted time for the next start, if it has changed.
     pub(crate) fn keep_clock(&self) {
         let moved = self.clock.lock().to_keep();
         if let Some(zero) = moved {
@@ -35,18 +35,19 @@ impl Shared {
 }
 
 impl Leader {
-    /// By what time goes in this office.
+    /// Returns whether cluster time follows the wall clock, and how far the two differ.
     #[must_use]
     pub fn clock(&self) -> ClockState {
         self.shared.clock.lock().state()
     }
 
-    /// An operator vouches for this node's wall clock as it is now. The office follows within a second.
+    /// Records that an operator confirmed this node's current wall clock. The leader adopts it within a second.
     pub fn accept_clock(&self) {
         self.shared.clock.lock().accept();
     }
 
-    /// `None`: calendar time has always been log time. On a follower they are up to a second old.
+    /// Returns the clock corrections, or `None` if there has never been one. On a follower, they may be a second out of
+    /// date.
     #[must_use]
     pub fn corrections(&self) -> Option<Arc<Corrections>> {
         self.shared.corrections.lock().clone()

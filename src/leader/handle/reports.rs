@@ -1,4 +1,4 @@
-//! What workers report, as commands that fit into an entry.
+//! Encodes workers' reports as commands that each fit into a log entry.
 
 use crate::proposer::Parcel;
 use crate::{Leader, Unavailable};
@@ -9,7 +9,7 @@ use punctual_model::command::leases::{
 use punctual_model::command::{Actor, Command, Envelope};
 
 impl Leader {
-    /// Encodes the reports of one worker, stamped with their arrival.
+    /// Encodes one worker's reports, with the time of their arrival.
     pub(super) fn pack_reports(
         &self,
         worker: &WorkerId,
@@ -38,10 +38,10 @@ impl Leader {
     }
 }
 
-/// Bytes of results and errors that one report command carries beside everything else.
+/// Maximum estimated size of the reports in one command.
 const REPORT_BYTES: usize = 200 * 1024;
 
-/// Splits reports so that each command stays below the bounds on items and bytes.
+/// Splits reports so that each command stays within the limits on items and bytes.
 fn chunked(items: Vec<ReportItem>) -> Vec<Vec<ReportItem>> {
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();
@@ -59,7 +59,7 @@ fn chunked(items: Vec<ReportItem>) -> Vec<Vec<ReportItem>> {
     chunks
 }
 
-/// Leases that reports end: execution and token.
+/// Returns the execution id and fencing token of each lease that these reports end.
 pub(super) fn ended_by(items: &[ReportItem]) -> Vec<(ExecutionId, u64)> {
     let ends = |item: &&ReportItem| {
         !matches!(

@@ -1,4 +1,4 @@
-//! Room in front of the office: commands and bytes that may wait there.
+//! Limits the number and total size of the commands that wait for the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use crate::handle::Shared;
 use crate::proposer::Parcel;
 use punctual_base::time::Millis;
 
-/// Room taken in front of the office; given back when dropped.
+/// Capacity reserved for one request's commands. Dropping the permit releases it.
 pub(super) struct Room {
     shared: Arc<Shared>,
     commands: usize,
@@ -24,7 +24,7 @@ impl Room {
         };
         let commands = shared.commands.fetch_add(room.commands, Ordering::Relaxed) + room.commands;
         let bytes = shared.bytes.fetch_add(room.bytes, Ordering::Relaxed) + room.bytes;
-        // A single request is let in whatever its size when nothing else is there.
+        // A request of any size is accepted if no other request is pending.
         let is_alone = commands == room.commands;
         let settings = &shared.settings;
         if !is_alone && (commands > settings.commands_max || bytes > settings.bytes_max) {

@@ -1,11 +1,11 @@
-//! What the leader has seen, for the overview.
+//! Exposes the leader's recent activity for the status overview.
 
 use super::Leader;
 use crate::hour::Activity;
 use punctual_base::time::Timestamp;
 
 impl Leader {
-    /// What happened in each minute of the last hour, or since this node took office; oldest first.
+    /// Returns the activity in each minute of the last hour, or since this node became leader, oldest first.
     #[must_use]
     pub fn last_hour(&self) -> Vec<(Timestamp, Activity)> {
         self.shared

@@ -1,4 +1,4 @@
-//! Where the apply thread hands over effects.
+//! Receives effects from the state machine, and passes them to the metrics, waiting requests and the event loop.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Listing, draining and signing off workers.
+//! Lists, drains and signs off workers.
 
 use tokio::sync::oneshot;
 
@@ -15,7 +15,8 @@ impl Leader {
         self.find_workers(None, |_| true)
     }
 
-    /// The workers whose owner is wanted, with this id or with any, in order of their ids.
+    /// Returns the workers whose owner passes `is_wanted`, sorted by id. If `id` is given, only workers with that id
+    /// match.
     pub fn find_workers(
         &self,
         id: Option<&WorkerId>,

@@ -10,7 +10,7 @@ use punctual_model::command::outcome::{Outcome, Refusal, ReportResult};
 use punctual_raft::{Committed, ProposeError};
 
 impl Leadership {
-    /// Handles every answer that is there, in log order, each after the effects of its entry.
+    /// Handles all available proposal results in log order, each after the effects of its entry.
     pub(super) fn take_answers(&mut self) {
         while let Some((proposal, result)) = self.pipeline.pop_answered() {
             // The effects of this entry are in the inbox by now.
@@ -27,7 +27,7 @@ impl Leadership {
                     self.pipeline.retry_later(&mut self.term, proposal.entry)
                 }
                 Err(ProposeError::NotLeader { .. }) => {
-                    // It is in no log: whoever asked may safely ask again.
+                    // The entry was never appended, so clients can safely retry.
                     let why = self.term.shared.not_leader();
                     self.fail_entry(proposal.entry, &why);
                     self.term.ended = Some(Ended::Deposed);
@@ -44,7 +44,7 @@ impl Leadership {
         }
     }
 
-    /// An entry is applied.
+    /// Routes the outcomes of an applied entry.
     fn committed(&mut self, committed: Committed, entry: Vec<Queued<Origin>>) {
         let (token, outcomes, _) = match outcomes_of(committed) {
             Ok(answer) => answer,
@@ -153,14 +153,15 @@ impl Leadership {
         (index, all)
     }
 
-    /// The commands of an entry have no outcome.
+    /// Fails every command of an entry.
     pub(super) fn fail_entry(&mut self, entry: Vec<Queued<Origin>>, why: &Unavailable) {
         for queued in entry {
             self.fail(queued.origin, why);
         }
     }
 
-    /// A command has no outcome: its caller is told why; the leader's own are planned again by whoever leads next.
+    /// Sends the error to the command's caller. Internal commands are dropped, because the next leader plans them
+    /// again.
     fn fail(&mut self, origin: Origin, why: &Unavailable) {
         match origin {
             Origin::Part { group, .. } => {

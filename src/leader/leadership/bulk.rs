@@ -1,8 +1,8 @@
 //! Runs bulk operations one step at a time, at a lower priority than all other work.
 //!
 //! Invariants:
-//! 1. At most one step, of whatever operation, is being read or under way: bulk work takes a bounded share however much of it there is.
-//! 2. What is kept here is only when an operation may go on. A new leader begins without it, at the cursor in the state.
+//! 1. At most one step is in progress across all operations, so bulk work uses a limited share of the leader.
+//! 2. This module only remembers when each operation may continue. A new leader resumes from the replicated cursor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use punctual_model::operation::Operation;
 
 /// How often the next step is looked for.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long an operation rests whose next item cannot be dealt with yet.
+/// Delay before retrying an operation whose next item cannot be processed yet.
 const REST: Duration = Duration::from_secs(1);
-/// How long a step lets other work go first.
+/// Maximum time that a step yields to other work.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Commands that wait for the log from which on other work goes first.
+/// Bulk steps yield to other work when at least this many commands are queued.
 const CROWD: usize = 64;
 
 /// Decides when each operation takes its next step.
@@ -35,12 +35,11 @@ const CROWD: usize = 64;
 pub(super) struct BulkOperations {
     busy: bool,
     look_at: Instant,
-    /// From when on the next step of each may go.
+    /// The earliest time for each operation's next step.
     ready_at: BTreeMap<OperationId, Instant>,
 }
 
 impl BulkOperations {
-    /// Everything may go on at once.
     pub(super) fn new() -> Self {
         Self {
             busy: false,
@@ -49,7 +48,7 @@ impl BulkOperations {
         }
     }
 
-    /// When to look again.
+    /// When to check for the next step, or `None` while one is in progress.
     pub(super) fn next_look(&self) -> Option<Instant> {
         (!self.busy).then_some(self.look_at)
     }
@@ -62,7 +61,8 @@ impl BulkOperations {
         }
         let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
-        // Other operations of a tenant that is being deleted wait: an abort must find everything as it was.
+        // While a tenant is being deleted, its other operations wait, so that aborting the deletion leaves everything
+        // unchanged.
         let deletion = |row: &Operation| resident.tenants.get(&row.tenant)?.deletion;
         let is_running =
             |row: &&Operation| row.goes_on(term.now) && deletion(row).is_none_or(|id| id == row.id);
@@ -91,7 +91,7 @@ impl BulkOperations {
         });
     }
 
-    /// A step was read.
+    /// Queues the step that a background task has prepared.
     pub(super) fn take_step(
         &mut self,
         term: &mut Term,
@@ -110,14 +110,14 @@ impl BulkOperations {
                 glued: false,
             }),
             Err(why) => {
-                // The bound on items keeps steps far below the limit.
+                // Not expected: the limit on items keeps steps far below the size limit.
                 tracing::error!(%operation, "cannot encode a step of the bulk operation: {why}");
                 self.rest(operation, REST, Duration::ZERO);
             }
         }
     }
 
-    /// A step was applied, or refused because somebody was faster.
+    /// Schedules the next step after one was applied, or was rejected because of a concurrent change.
     pub(super) fn step_answered(
         &mut self,
         term: &Term,
@@ -139,14 +139,15 @@ impl BulkOperations {
         self.rest(operation, wait, Duration::from_secs(1) * done / rate);
     }
 
-    /// Lets an operation wait at least `least`, and keeps it to its rate: `worth` is how long the last step should have taken.
+    /// Delays an operation's next step by at least `least`. `worth` is the time that the last step should take at the
+    /// operation's rate limit.
     fn rest(&mut self, operation: OperationId, least: Duration, worth: Duration) {
         self.busy = false;
         let now = Instant::now();
         let ready_at = self.ready_at.entry(operation).or_insert(now);
         let begun = now.checked_sub(worth).unwrap_or(now);
         *ready_at = (now + least).max((*ready_at).max(begun) + worth);
-        // A high rate needs more than one step for each `LOOK`.
+        // A high rate needs more than one step per `POLL_INTERVAL`.
         self.look_at = self.look_at.min(*ready_at);
     }
 }

@@ -1,7 +1,7 @@
-//! Reads the rows of a burst shortly before it is due.
+//! Prefetches the rows of a burst (many timers that are due together) shortly before they fire.
 //!
-//! Among millions of schedules, each row of a burst is in a block of its own. Reading these blocks delays firing, and
-//! together they exceed the block cache.
+//! Among millions of schedules, each row of a burst is in a different disk block. Reading these blocks delays firing,
+//! and together they exceed the block cache.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_store::{Family, keys};
 
-/// How long before its due time a window is read.
+/// How long before their due time rows are prefetched.
 const LEAD: Millis = Millis::secs(20);
 const WINDOW: Millis = Millis::secs(5);
-/// Fewer timers in a window are read quickly enough when they fire.
+/// Minimum number of timers in a window for prefetching. Fewer are read quickly enough when they fire.
 const TIMERS_MIN: usize = 1_000;
-/// More rows than these timers have do not fit into the store's memory for them.
+/// Maximum number of timers to prefetch for. The rows of more would not fit in the store's read-ahead cache.
 const TIMERS_MAX: usize = 100_000;
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Bursts {
         if self.is_reading || self.read_until > horizon {
             return None;
         }
-        // Timers that are due already are read by firing them.
+        // Skip timers that are already due, because firing reads their rows anyway.
         let from = self.read_until.max(now.plus(Millis(1)));
         self.read_until = horizon.plus(WINDOW);
         let timers = due.between(from, self.read_until).take(TIMERS_MAX);

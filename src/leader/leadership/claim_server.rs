@@ -28,19 +28,19 @@ use punctual_model::command::outcome::{Granted, ReportResult};
 use punctual_state::reader::Found;
 use punctual_state::resident::Resident;
 
-/// How long a claim that would not wait does so while the lines of its queues are being opened.
+/// How long a claim with no wait time may still wait while ready jobs are being read from the store.
 const OPENING: Duration = Duration::from_millis(250);
-/// When to ask again after an empty answer to a claim that would not wait.
+/// The polling delay suggested to a worker when its claim with no wait time finds no work.
 const POLL_AFTER: Millis = Millis(500);
 
-/// What came of trying to serve a claim.
+/// The result of trying to serve a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tried {
     /// A grant is under way.
     Granting,
-    /// Nothing in its queues is for it.
+    /// No ready job matches the claim.
     Nothing,
-    /// Its worker holds as much as it may.
+    /// The worker has no free slot.
     NoSlot,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct ClaimServer {
     granting: BTreeMap<WorkerId, u32>,
     /// Queues that have changed since their waiting claims were served.
     dirty: BTreeSet<QueueNo>,
-    /// Queues of which more must be read from the store.
+    /// Queues for which more ready jobs must be read from the store.
     to_prefetch: BTreeSet<QueueNo>,
     /// The number of grants. It decides with which queue a claim for all queues begins.
     turns: u64,
@@ -79,17 +79,17 @@ impl ClaimServer {
         }
     }
 
-    /// A claim arrives.
+    /// Handles a new claim.
     pub(super) fn claim(&mut self, term: &mut Term, new: NewClaim) {
         if term.ended.is_some() {
-            // The leases that a replay would find here may have ended long ago.
+            // This node no longer leads, so a repeated claim could find leases here that ended long ago.
             return drop(new.reply.send(Err(term.shared.not_leader())));
         }
         let id = new.id;
         let worker = new.claim.worker_key();
         if let Some(earlier) = self.claims.repeated_by(&new.claim) {
             if self.claims.get(earlier).is_some_and(|w| w.granting) {
-                // It gets the same leases, once they are granted.
+                // The repeated claim gets the same leases, once they are granted.
                 self.deferred.entry(earlier).or_default().push(new);
                 return;
             }
@@ -114,7 +114,8 @@ impl ClaimServer {
         self.grant_or_wait(term, id, reporting);
     }
 
-    /// The slots of a worker that shares them among tenants: those that it uses, and the free ones that it claims for.
+    /// Returns the total slots of a worker that shares them among tenants: those in use plus those that the claim asks
+    /// to fill.
     fn shared_slots(&self, term: &Term, new: &NewClaim) -> Option<u64> {
         let claim = Some(&new.claim).filter(|claim| claim.shares_slots)?;
         let resident = term.shared.replica.resident();
@@ -123,7 +124,7 @@ impl ClaimServer {
         (resident.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
     }
 
-    /// Tells admission of the leases that a new claim reports as over.
+    /// Informs [`Admission`] of the leases that a new claim reports as ended.
     fn note_endings(&mut self, term: &Term, claim: u64) {
         let resident = term.shared.replica.resident();
         let over = self.claims.get(claim).into_iter().flat_map(|w| &w.over);
@@ -137,8 +138,8 @@ impl ClaimServer {
         }
     }
 
-    /// Grants a claim what there is. With nothing it waits as long as it would, and one that would not until what is being
-    /// looked for on its account is there.
+    /// Grants the available jobs to a claim, or makes it wait until its deadline. A claim past its deadline still waits
+    /// briefly if a pending read of the store may find jobs for it.
     fn grant_or_wait(&mut self, term: &mut Term, id: u64, glued: bool) {
         let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
@@ -162,14 +163,14 @@ impl ClaimServer {
         }
     }
 
-    /// Whether leases of an earlier claim with the same request id live.
+    /// Whether an earlier claim with the same request id still has live leases.
     fn has_replay(&self, term: &Term, id: u64) -> bool {
         let resident = term.shared.replica.resident();
         let waiter = self.claims.get(id);
         waiter.is_some_and(|w| w.earlier_leases(&resident).next().is_some())
     }
 
-    /// Notes the queues of a claim whose lines must be read further. Answers whether there are any.
+    /// Marks the claim's queues that need more jobs read from the store. Returns whether there are any.
     fn mark_for_prefetch(&mut self, resident: &Resident, id: u64) -> bool {
         let Some(waiter) = self.claims.get(id) else {
             return false;
@@ -181,8 +182,8 @@ impl ClaimServer {
         opening
     }
 
-    /// The queues that a claim asks, in order of preference. Of one that asks every queue: those with something ready, each
-    /// claim beginning with another one, so that all have their turn.
+    /// Returns the claim's queues in order of preference. For a claim on all queues, returns those with work, rotated
+    /// so that each gets a turn at being first.
     fn queues_of(&self, resident: &Resident, claim: &Claim) -> Vec<QueueNo> {
         let numbers = claim.queues.iter();
         let numbers = numbers.filter_map(|queue| resident.queue_numbers.get(queue).copied());
@@ -200,7 +201,7 @@ impl ClaimServer {
     /// Serves the waiters of every queue in which something changed.
     pub(super) fn serve(&mut self, term: &mut Term) {
         for id in self.claims.overdue(Instant::now()) {
-            // One of which something is under way is looked at again after that.
+            // A claim with a grant or report in flight is checked again when that completes.
             let is_busy = |w: &Waiter| w.granting || w.reporting;
             if !self.claims.get(id).is_some_and(is_busy) {
                 self.finish_when_reported(term, id);
@@ -212,7 +213,8 @@ impl ClaimServer {
         }
         let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
-        // Queues take turns at what they share: the slots of a key, a tenant or the cluster.
+        // Serve the least recently served queue first, because queues compete for the slots of a key, a tenant or the
+        // cluster.
         let mut dirty: Vec<QueueNo> = std::mem::take(&mut self.dirty).into_iter().collect();
         dirty.sort_by_key(|queue| self.admission.last_pick(*queue));
         for queue in dirty {
@@ -240,7 +242,7 @@ impl ClaimServer {
             }
             match self.try_grant(term, resident, id, Some(no), false) {
                 Tried::Granting | Tried::NoSlot => asked.extend(behind),
-                // Those behind it take the same.
+                // The claims behind this one have the same filter, so they would find nothing either.
                 Tried::Nothing => {}
             }
         }
@@ -249,8 +251,8 @@ impl ClaimServer {
         }
     }
 
-    /// What was under way for a claim has brought it nothing. What was picked may have found its key full, and its reports
-    /// may have freed a slot: other work may go now.
+    /// Retries a claim that has no leases after its grant or reports were applied. Other jobs may be available now: the
+    /// picked ones may have hit their key's limit, or the reports may have freed a slot.
     fn try_again(&mut self, term: &mut Term, id: u64) {
         let Some(waiter) = self.claims.get(id) else {
             return;
@@ -280,8 +282,8 @@ impl ClaimServer {
         }
     }
 
-    /// Answers a claim without new work as soon as nothing of it is under way; with the leases of an earlier claim
-    /// with the same request id, if they live.
+    /// Ends a claim without new work, once it has no grant or report in flight. The response includes the live leases
+    /// of an earlier claim with the same request id.
     fn finish_when_reported(&mut self, term: &mut Term, id: u64) {
         self.claims.leave(id);
         let Some(waiter) = self.claims.get_mut(id) else {
@@ -318,7 +320,7 @@ impl ClaimServer {
         leases
     }
 
-    /// Answers a claim. What cannot be delivered is given back.
+    /// Responds to a claim, and releases the leases if they cannot be delivered.
     fn finish(&mut self, term: &mut Term, id: u64, leases: Vec<Granted>, replayed: bool) {
         let Some(waiter) = self.claims.remove(id) else {
             return;
@@ -348,21 +350,21 @@ impl ClaimServer {
         }
     }
 
-    /// The caller of a claim is gone.
+    /// Cancels the claim of a worker that has disconnected.
     pub(super) fn hang_up(&mut self, id: u64) {
         let busy = self
             .claims
             .get(id)
             .is_some_and(|w| w.granting || w.reporting);
         if busy {
-            // Its grant is given back when it is answered.
+            // Keep the claim registered, so that its leases are released when the grant completes.
             self.claims.leave(id);
         } else {
             self.claims.remove(id);
         }
     }
 
-    /// Ends the polls of a worker that is told to claim no more.
+    /// Ends the waiting claims of a draining worker.
     pub(super) fn end_polls(&mut self, term: &mut Term, (worker, owner): &WorkerKey) {
         for id in self.claims.of_worker(worker) {
             if self.claims.get(id).is_some_and(|w| w.claim.owner == *owner) {
@@ -396,7 +398,7 @@ fn name_of(granted: &Granted) -> LeaseName {
     (lease.tenant, lease.execution.clone(), lease.fencing_token)
 }
 
-/// An empty answer to a claim of `worker` at log time `now`.
+/// Builds a claim response without leases, at log time `now`.
 fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> Claimed {
     Claimed {
         leases: Vec::new(),

@@ -27,7 +27,7 @@ impl Leadership {
         }
     }
 
-    /// Effects were lost: what memory knows is read again from the store.
+    /// Reloads the leader's in-memory state after effects were lost.
     fn rebuild_after_lost_effects(&mut self) {
         tracing::warn!("the leader missed some state changes; rebuilding its in-memory state");
         let replica = Arc::clone(&self.term.shared.replica);
@@ -78,12 +78,12 @@ impl Leadership {
                 self.maintenance.review_parked();
             }
             Effect::NoteGroup(event) => self.term.shared.board.count_group(event),
-            // The sink has dealt with them already.
+            // The effect sink has already handled these.
             Effect::AnnounceFinal { .. } | Effect::NoteSkipped { .. } => {}
         }
     }
 
-    /// What a call needs every member to read, as a feature level.
+    /// The feature level that the message's commands require.
     fn needed_by(message: &Message) -> u16 {
         let parcels = match message {
             Message::Submit { parcels, .. } | Message::Report { parcels, .. } => parcels,

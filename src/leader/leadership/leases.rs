@@ -90,7 +90,7 @@ impl LeaseExpiry {
         }
     }
 
-    /// Leases that live on (renewed meanwhile) are watched again.
+    /// Sets new timers for the leases that did not expire because they were renewed meanwhile.
     pub(super) fn expire_answered(&mut self, term: &Term, keys: Vec<LeaseKey>) {
         let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
@@ -152,7 +152,7 @@ impl LeaseExpiry {
     }
 }
 
-/// Gives leases back that were granted to nobody, no attempt spent.
+/// Releases leases that never reached their worker, without using up an attempt.
 pub(super) fn give_back(term: &mut Term, worker: &WorkerId, leases: &[LeaseName]) {
     if leases.is_empty() {
         return;
@@ -163,7 +163,7 @@ pub(super) fn give_back(term: &mut Term, worker: &WorkerId, leases: &[LeaseName]
     }
 }
 
-/// Commands that end those of `leases` which live.
+/// Builds commands that revoke the given leases, skipping those that have already ended.
 fn revocations(term: &Term, cause: RevokeCause, leases: &[LeaseName]) -> Vec<Command> {
     let resident = term.shared.replica.resident();
     let mut items = Vec::new();

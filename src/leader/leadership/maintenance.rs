@@ -1,4 +1,5 @@
-//! Periodic maintenance: retention and other sweeps, timed pauses, parked work, the label index, hosts and the feature level.
+//! Runs the leader's periodic maintenance: retention and other cleanup, timed pauses, parked work, the label index,
+//! hosts and the feature level.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,25 +18,26 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::AdminCommand;
 
-/// How often a raised limit lets more parked work in.
+/// How often more parked jobs are released after a concurrency limit was raised.
 const PROMOTE_EVERY: Duration = Duration::from_millis(100);
-/// How often the leader checks whether all members read a higher feature level.
+/// How often the leader checks whether all members support a higher feature level.
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
-/// How often the hosts of workers are written to the log, at most.
+/// Minimum interval between writes of the workers' hosts to the log.
 const HOSTS_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct Maintenance {
-    /// At most one sweep runs at a time.
+    /// Whether a cleanup scan is running. Only one runs at a time.
     sweeping: bool,
     next_watermarks: Instant,
-    /// On the runtime's clock, so that history is also removed when a development clock jumps.
+    /// When retention runs next. Uses the runtime's clock, so that history is also removed when a development clock
+    /// jumps.
     next_retention: Millis,
     retention_resume: Option<Resume>,
-    /// When the sweep of hosts runs next, on the same clock.
+    /// When the cleanup of hosts runs next, on the runtime's clock.
     next_hosts: Millis,
-    /// When the sweep of dead letters runs next, and the key at which its grouping continues.
+    /// When the cleanup of dead letters runs next, and the key at which its grouping continues.
     next_dead_letters: (Instant, Vec<u8>),
-    /// When the sweep of logs runs next, and where it continues.
+    /// When the cleanup of job logs runs next, and where it continues.
     next_logs: (Instant, sweeps::logs::Cursors),
     next_pause_end: Option<Timestamp>,
     /// Parked work may be waiting although its key has free slots, because a limit rose or the leader changed.
@@ -73,7 +75,7 @@ impl Maintenance {
         self.report_hosts(term);
     }
 
-    /// Lets the cluster use what a new version brings, soon after the last node runs it.
+    /// Raises the cluster's feature level soon after the last node is upgraded.
     pub(super) fn raise_level(&mut self, term: &mut Term) {
         let now = Instant::now();
         if now < self.next_level_look {
@@ -89,7 +91,7 @@ impl Maintenance {
         }
     }
 
-    /// A pause with an end time may have begun or changed.
+    /// Schedules a check of timed pauses, because one may have started or changed.
     pub(super) fn review_pauses(&mut self, term: &Term) {
         self.next_pause_end = Some(term.now);
     }
@@ -99,7 +101,7 @@ impl Maintenance {
             return;
         }
         let (next, over) = sweeps::timed_pauses(&term.shared.replica.resident(), term.now);
-        // What is being lifted is looked at again: the command may be refused.
+        // Check these pauses again later, because the command that lifts them may be rejected.
         let retry = (!over.is_empty()).then(|| term.now.plus(Millis::secs(5)));
         self.next_pause_end = match (next, retry) {
             (Some(a), Some(b)) => Some(a.min(b)),
@@ -110,12 +112,13 @@ impl Maintenance {
         }
     }
 
-    /// A limit may have risen.
+    /// Schedules a check of parked jobs, because a limit may have risen.
     pub(super) fn review_parked(&mut self) {
         self.promoting = true;
     }
 
-    /// Promotes parked work that a raised limit lets in: apply does so in bounded steps, and this repeats them.
+    /// Releases parked jobs that a raised limit allows. Each command releases a limited number, so this repeats until
+    /// none are left.
     fn promote_parked(&mut self, term: &mut Term) {
         let now = Instant::now();
         if !self.promoting || now < self.next_promotion {
@@ -158,14 +161,14 @@ impl Maintenance {
 
     pub(super) fn sweep(&mut self, term: &Term, scheduler: &Scheduler) {
         let now = Instant::now();
-        // Nothing is old in a cluster that nobody has used.
+        // An unused cluster has nothing to clean up.
         if self.sweeping || !term.time_has_begun {
             return;
         }
         let replica = Arc::clone(&term.shared.replica);
         if now >= self.next_watermarks && !scheduler.is_reading() {
             self.next_watermarks = now + sweeps::WATERMARK_EVERY.to_duration();
-            // What was promoted may have found no worker: then others of its key may take the slot.
+            // A released job may have found no worker, so let other jobs with its key try for the slot.
             self.promoting = true;
             self.sweeping = true;
             let floors = scheduler.floors();

@@ -37,7 +37,7 @@ impl Pipeline {
         }
     }
 
-    /// Proposes entries while some are ripe.
+    /// Proposes log entries for as long as enough commands are queued and the in-flight limit allows.
     pub(super) fn propose(&mut self, term: &mut Term) {
         let waiting = term.lanes.len();
         if term.lanes.gathering.holds(waiting)
@@ -60,7 +60,7 @@ impl Pipeline {
         }
     }
 
-    /// Resolves when the first entry under way has an answer. The answer stays with the entry.
+    /// Waits until the oldest proposal has a result, and leaves the result for `pop_finished`.
     pub(super) async fn first_answer(&mut self) {
         let Some(flight) = self.in_flight.front_mut() else {
             return std::future::pending().await;
@@ -92,7 +92,7 @@ impl Pipeline {
         elapsed_since(since) > STALL
     }
 
-    /// The log is full, so the commands are queued again.
+    /// Queues the commands again after Raft rejected their entry as overloaded.
     pub(super) fn retry_later(&mut self, term: &mut Term, entry: Vec<Queued<Origin>>) {
         term.lanes.put_back(entry);
         self.hold_until = Some(Instant::now() + Duration::from_millis(5));

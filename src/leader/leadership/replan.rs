@@ -1,6 +1,7 @@
-//! Replanning after a calendar or the zone data changed: one small step after the other, in the lane of API calls.
+//! Replans schedules after a calendar or the time zone data changed. It works in small steps, at the priority of API
+//! requests.
 //!
-//! Invariant: at most one step is being read or under way.
+//! Invariant: at most one step is being prepared or in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use punctual_model::command::Envelope;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::schedules::{Replan, ReplanSchedules};
 
-/// From the beginning of one step to that of the next, at least.
+/// Minimum interval between the starts of two steps.
 const EVERY: Duration = Duration::from_millis(12);
 
-/// Where replanning stands.
+/// The progress of replanning.
 #[derive(Debug, Default)]
 pub(super) struct Replanning {
     pass: Option<Pass>,
@@ -33,7 +34,7 @@ impl Replanning {
         self.look_at.filter(|_| !self.busy && self.pass.is_some())
     }
 
-    /// A step of so many items was applied.
+    /// Handles the outcome of a step that covered `items` schedules.
     pub(super) fn answered(&mut self, items: usize, outcome: &Outcome) {
         self.busy = false;
         if let Some(pass) = &mut self.pass {
@@ -71,7 +72,7 @@ impl Replanning {
         });
     }
 
-    /// A step was read.
+    /// Proposes the plans that a background task has computed.
     pub(super) fn take_plans(&mut self, term: &mut Term, pass: Pass, items: Vec<Replan>) {
         (self.pass, self.busy) = (Some(pass), false);
         if !items.is_empty() {
@@ -88,13 +89,13 @@ impl Replanning {
                 origin,
                 glued: false,
             }),
-            // The bounds on items and their steps keep it below the limit.
+            // Not expected: the limits on items and their steps keep the command below the size limit.
             Err(why) => term.ended = Some(Ended::Unfit(why)),
         }
     }
 }
 
-/// Whether every schedule follows every change.
+/// Whether all schedules have been replanned since the last calendar or time zone change.
 pub(super) fn is_done(term: &Term) -> bool {
     let resident = term.shared.replica.resident();
     resident.cluster.replan_to <= resident.cluster.replanned

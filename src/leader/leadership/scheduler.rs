@@ -17,7 +17,7 @@ use punctual_model::command::outcome::Outcome;
 use punctual_model::due::{DueEntry, Level};
 use punctual_state::resident::Resident;
 
-/// Plan jobs at once.
+/// Maximum number of planning tasks that run at once.
 const PLAN_JOBS: usize = 2;
 
 pub(super) struct Scheduler {
@@ -88,7 +88,7 @@ impl Scheduler {
         }
     }
 
-    /// A schedule was planned.
+    /// Queues a planned schedule's command, or finishes the schedule if nothing is due.
     fn queue_firing(&mut self, term: &mut Term, plotted: Plotted) {
         let Plotted { task, parcel } = plotted;
         match parcel {
@@ -143,7 +143,7 @@ impl Scheduler {
         }
         if self.scans.is_empty() && self.due.is_low(term.now) {
             self.scans = self.due.begin_fill(term.now);
-            // The nearest level first.
+            // Scans are popped from the end, so this reads the level with the nearest timers first.
             self.scans.reverse();
         }
         if self.scans.is_empty() {

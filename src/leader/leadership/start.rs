@@ -1,4 +1,4 @@
-//! The start of leadership: checks the clock, and proposes the first command of the term.
+//! Starts a term of leadership: checks the clock, and proposes the term's first command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use punctual_model::command::{Command, Envelope};
 use punctual_raft::ProposeError;
 use punctual_state::resident::Resident;
 
-/// Why a node with a doubtful clock hands over.
+/// The reason logged when a node hands leadership over because of its clock.
 const CLOCK_DOUBTED: &str =
     "the other nodes' clocks do not confirm this node's clock; check its time synchronisation";
-/// Pause before the others' clocks are looked at again.
+/// Polling interval while a new leader waits for the other nodes' clocks or for its log to be applied.
 const EVIDENCE: Duration = Duration::from_millis(50);
-/// Pause before a newly elected leader asks again: Raft refuses its proposals until a majority has answered its first
-/// heartbeat, which takes about a round trip.
+/// Retry delay for a new leader's first proposal. Raft rejects proposals until a majority has acknowledged the first
+/// heartbeat, which takes about one round trip.
 const CONFIRMING: Duration = Duration::from_millis(2);
 
-/// Proposes `TakeOffice` until it is applied or the term is over.
+/// Proposes the term's first command, `TakeOffice`, until it is applied or the term ends.
 pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), Ended> {
     apply_log(shared, term).await?;
     let correction = judge_clock(shared, term).await?;
@@ -39,7 +39,8 @@ pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), E
             .map_err(Ended::Unfit)?
             .frame,
     ];
-    // With it, so that a cluster of one version never has to refuse what that version knows.
+    // Raise the feature level in the same entry, so that a fully upgraded cluster never rejects a feature that it
+    // supports.
     frames.extend(shared.raise_level().map(|parcel| parcel.frame));
     if let Some(offset) = correction {
         let parcel = Parcel::pack(&Envelope::leader(CorrectClock { offset }.into()));
@@ -69,7 +70,8 @@ pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), E
                 };
             }
             Err(ProposeError::Stopped) => return Err(Ended::Stopping),
-            // Elected, and not confirmed yet: the status above says when that is over.
+            // A majority has not acknowledged the new leader yet. `still_leads` ends the loop if leadership is really
+            // lost.
             Err(ProposeError::NotLeader { .. }) if elapsed_since(begun) < QUORUM_LOST => {
                 tokio::time::sleep(CONFIRMING).await;
             }
@@ -90,7 +92,8 @@ fn still_leads(shared: &Shared, term: u64) -> Result<(), Ended> {
     }
 }
 
-/// Waits until the state holds the whole log. After a crash it is a prefix, whose time and offset may be long outdated.
+/// Waits until the whole log is applied. After a crash, the state may lag behind, with an outdated time and clock
+/// offset.
 async fn apply_log(shared: &Shared, term: u64) -> Result<(), Ended> {
     let Some(last) = shared.consensus.status().last_log else {
         return Ok(());
@@ -105,7 +108,8 @@ async fn apply_log(shared: &Shared, term: u64) -> Result<(), Ended> {
     Err(Ended::Deposed)
 }
 
-/// Decides by which clock time goes in this office, or that another node should hold it. Answers a new offset of calendar time.
+/// Decides which clock this leader follows, or that another node should lead. Returns the new calendar time offset, if
+/// any.
 async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
     loop {
         still_leads(shared, term)?;
@@ -141,7 +145,7 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
     }
 }
 
-/// A node that does not have the zone data in use must not plan.
+/// Fails if this node lacks the cluster's time zone data, because it could not plan schedules correctly.
 pub(super) fn check_zones(shared: &Shared, resident: &Resident) -> Result<(), Fault> {
     let release = &resident.cluster.zone_release;
     if release.is_empty() || shared.rules.compiler.zones(&resident.almanac).release() == release {
@@ -152,7 +156,7 @@ pub(super) fn check_zones(shared: &Shared, resident: &Resident) -> Result<(), Fa
     )))
 }
 
-/// The command that begins or renews an office of `node`.
+/// Builds the command that starts or renews the leadership of `node`.
 pub(super) fn office_command(node: u64) -> Result<Parcel, String> {
     let command = AdminCommand::TakeOffice(TakeOffice { node });
     Parcel::pack(&Envelope::leader(Command::Admin(command)))

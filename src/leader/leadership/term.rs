@@ -1,4 +1,5 @@
-//! What the parts of the leader share during a term: the time, the queue of commands, and the requests that wait for outcomes.
+//! Holds the state that the leader's parts share during a term: the time, the command queues, and the requests that
+//! wait for outcomes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,32 +20,32 @@ use punctual_model::command::{Command, Envelope};
 use punctual_model::due::DueEntry;
 use punctual_state::resident::{LeaseKey, Resident};
 
-/// Items up to which a call costs less than an entry does.
+/// Maximum number of items in a small request, which costs less than the fixed cost of a log entry.
 const SMALL_CALL: usize = 8;
 
-/// Who waits for the outcome of a command.
+/// The request or component that receives a command's outcome.
 #[derive(Debug)]
 pub(super) enum Origin {
-    /// A part of a call with several commands.
+    /// One command of a request that may have several.
     Part {
         group: u64,
         position: usize,
     },
-    /// A claim.
+    /// A grant of leases for a claim.
     Grant {
         claim: u64,
         worker: WorkerId,
         items: Vec<ReadyItem>,
     },
-    /// Executions whose time came.
+    /// Executions that became due.
     Due(Vec<Arc<DueEntry>>),
-    /// A schedule.
+    /// The firing of a schedule.
     Fire(Task),
-    /// New plans of so many schedules.
+    /// A replanning step, with its number of schedules.
     Replan(usize),
-    /// Leases whose time is over.
+    /// The expiry of these leases.
     Expire(Vec<LeaseKey>),
-    /// Final executions that leave history, by queue and state.
+    /// The deletion of finished executions from the history, with counts by queue and state.
     Removal(Removed),
     /// A step of an operation.
     Step {
@@ -53,11 +54,12 @@ pub(super) enum Origin {
     },
     Renewal,
     Nobody,
-    /// A report of hosts. It needs a real time, so unlike the leader's other commands it begins the time of an unused cluster.
+    /// A report of hosts. It needs a real timestamp, so unlike other maintenance commands it starts log time in an
+    /// unused cluster.
     Hosts,
 }
 
-/// Where the answer of a call goes when all its parts are there.
+/// Where to send a request's response once all its commands have outcomes.
 #[derive(Debug)]
 pub(super) enum GroupReply {
     Submit(Reply<Vec<Answer>>),
@@ -80,7 +82,7 @@ pub(super) struct Term {
     pub(super) number: u64,
     /// Log time at the start of this turn of the event loop.
     pub(super) now: Timestamp,
-    /// The monotonic clock at the same moment.
+    /// The monotonic clock when `now` was read.
     pub(super) last_beat: Millis,
     pub(super) time_has_begun: bool,
     /// Any part can end the term by setting this.
@@ -200,7 +202,7 @@ impl Term {
         why: &Unavailable,
     ) -> Option<(u64, Unavailable)> {
         let group = self.groups.remove(&group)?;
-        // A part that was applied makes the fate of the whole unknown to the caller.
+        // If some commands were already applied, the request's overall outcome is reported as unknown.
         let partly = group.outcomes.iter().any(Option::is_some);
         let why = if partly {
             Unavailable::Unknown
@@ -216,7 +218,7 @@ impl Term {
         None
     }
 
-    /// Those who make small calls may be back in a moment.
+    /// Counts the entry's small requests for the batching delay, because their clients may send more at once.
     pub(super) fn expect_callers(&mut self, entry: &[Queued<Origin>]) {
         let callers = entry.iter().filter(|it| {
             let is_call = matches!(
@@ -229,7 +231,8 @@ impl Term {
         self.lanes.gathering.answered(callers.count(), commands);
     }
 
-    /// The stamp of an entry. What the office does for itself does not begin the time of a cluster that nobody has used.
+    /// Returns the timestamp for an entry. In an unused cluster, maintenance commands get the epoch, so that they do
+    /// not start log time.
     pub(super) fn stamp_of(&mut self, entry: &[Queued<Origin>]) -> Timestamp {
         let is_own = |queued: &Queued<Origin>| {
             matches!(
@@ -246,7 +249,7 @@ impl Term {
         self.shared.clock.lock().stamp()
     }
 
-    /// Runs `work` away from the async threads and puts its result into the inbox.
+    /// Runs `work` on a blocking thread and puts its result into the inbox.
     pub(super) fn spawn_job(&self, work: impl FnOnce() -> Result<Message, Fault> + Send + 'static) {
         let inbox = self.shared.inbox.clone();
         let (office, runtime) = (inbox.office(), Arc::clone(&self.shared.runtime));
@@ -256,7 +259,7 @@ impl Term {
         }));
     }
 
-    /// A number for the jitter of one backoff.
+    /// A random number for the jitter of a retry delay.
     #[allow(clippy::cast_possible_truncation, reason = "any 32 bits of it will do")]
     pub(super) fn jitter(&self) -> u32 {
         self.shared.runtime.random_u64() as u32

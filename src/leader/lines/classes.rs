@@ -1,4 +1,4 @@
-//! The classes of a line: made, split by a key with limits, changed, forgotten.
+//! Creates, splits, updates and evicts the job classes of a ready queue.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::lines::{Class, Edge, HeldBy, Line, ROOM, ROOM_LEAST, Window};
 use punctual_model::command::outcome::LineValue;
 
 impl Line {
-    /// The class of an item, made if need be; `Err` with it when there is no room for one more.
+    /// Finds or creates a job's class. Returns the class as `Err` if the limit on classes is reached.
     pub(super) fn class_for(
         &mut self,
         rank: u8,
@@ -39,7 +39,7 @@ impl Line {
         Ok(self.let_in(class))
     }
 
-    /// Makes a class without key that is not in memory.
+    /// Adds a class that has no concurrency key and is not in memory yet.
     pub(super) fn let_in(&mut self, class: Class) -> Arc<Class> {
         let class = Arc::new(class);
         let window = Window {
@@ -50,7 +50,8 @@ impl Line {
         class
     }
 
-    /// Gives what has the key of `class` a class of its own. It is known as far as the one without key, in which it was.
+    /// Moves the jobs with the concurrency key of `class` into their own class, which inherits the original class's
+    /// boundary.
     fn split(&mut self, class: Class) -> Arc<Class> {
         let from = Class {
             key: None,
@@ -76,7 +77,7 @@ impl Line {
         class
     }
 
-    /// Changes a class and gives it the head that follows; forgets it when nothing of it is left.
+    /// Applies `change` to a class and updates `heads`. Drops the class if it is empty and no longer needed.
     pub(super) fn change<T>(
         &mut self,
         class: &Arc<Class>,
@@ -106,7 +107,7 @@ impl Line {
         Some(answer)
     }
 
-    /// Whether a class would be made again with an edge that is not beyond its own.
+    /// Whether an empty class can be dropped safely: recreating it would not move its boundary past unread jobs.
     fn knows_as_much_without(&self, class: &Class) -> bool {
         let base = class.key.as_ref().and_then(|_| {
             let base = Class {
@@ -119,7 +120,7 @@ impl Line {
         self.classes.get(class).is_some_and(|w| w.edge >= *again)
     }
 
-    /// Takes a class out of the list of those that `by` holds.
+    /// Removes a class from the set of classes that `by` blocks.
     pub(super) fn unlist(&mut self, by: &HeldBy, class: &Arc<Class>) {
         if let Some(classes) = self.held.get_mut(by) {
             classes.remove(class);
@@ -129,17 +130,18 @@ impl Line {
         }
     }
 
-    /// Whether one more class may be made. Those of keys do not count, or full keys would shut other work out.
+    /// Whether another class fits. Classes with a concurrency key do not count, or full keys could exclude all other
+    /// work.
     pub(super) fn has_room(&self) -> bool {
         self.classes.len() - self.keyed < self.bounds.classes
     }
 
-    /// Items that one class may hold.
+    /// Number of jobs that each class may cache.
     pub(super) fn share(&self) -> usize {
         (ROOM / self.classes.len().max(1)).max(ROOM_LEAST)
     }
 
-    /// Forgets the far end of a class that offers have made too large.
+    /// Evicts the last jobs of a class that has grown beyond twice its share.
     pub(super) fn trim(&mut self, class: &Arc<Class>) {
         let share = self.share();
         let is_large = |w: &Window| w.items.len() > 2 * share;

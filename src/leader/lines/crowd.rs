@@ -1,8 +1,9 @@
-//! A line with more classes than memory has room for: those that a worker asks for are let in all the same.
+//! Finds jobs for a worker when a ready queue has more job classes than fit in memory.
 //!
-//! Callers: `leader::lines`. A search reads on from the line's edge for one filter, and keeps an edge of its own. So a worker's first
-//! claim costs one reading of the line, and work that comes for it later one page.
-//! Invariant: a class that is not in memory has nothing before the edge of any search that admits it.
+//! A *search* reads on from the queue's boundary, loads only the classes that match one filter, and keeps its own
+//! boundary. So a worker's first claim costs one scan of the queue, and later jobs for that worker cost one page.
+//!
+//! Invariant: a class that is not in memory has no job before the boundary of any search that matches it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,16 +11,16 @@ use std::sync::Arc;
 use crate::lines::{Class, Edge, Filter, HeldBy, Line, Offer, Order, Window};
 use punctual_base::ids::Kind;
 
-/// Searches that one page serves; the others ask again.
+/// Maximum number of searches that one page serves. Further searches request another page.
 const SEARCHES_OF_PAGE: usize = 64;
 
-/// Bounds of a line.
+/// Limits on the job classes that a ready queue keeps in memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// Classes that come in by their place in the line; as many more may come in by searches. Also the searches that are remembered:
-    /// while more different filters than that wait, the line is read again and again, a page at a time.
+    /// Maximum number of classes loaded in queue order. Searches may add as many again. This also limits the remembered
+    /// searches: if more distinct filters are waiting, the queue is scanned repeatedly, one page at a time.
     pub(super) classes: usize,
-    /// Classes that one search lets in from one page.
+    /// Maximum number of classes that one search adds from one page.
     pub(super) found: usize,
 }
 
@@ -32,13 +33,14 @@ impl Default for Bounds {
     }
 }
 
-/// What is searched for. It never changes, so its edge stays true: when other kinds are held, that is another search.
+/// The criteria of a search. They are immutable, so its boundary stays valid: different blocked kinds make a different
+/// search.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Search {
-    /// `None`: whatever some worker could take.
+    /// The worker's filter. `None` matches jobs for any worker.
     filter: Option<Filter>,
     held: BTreeSet<Kind>,
-    /// Its worker waits for work that is kept for others already, and needs no more of that.
+    /// Whether to skip jobs that prefer other workers, because this worker is already waiting for such a job.
     is_kept_waiting: bool,
 }
 
@@ -53,16 +55,16 @@ impl Search {
     }
 }
 
-/// A search on its way through a page.
+/// The progress of one search within a page.
 pub(super) struct Walk {
     search: Search,
     from: Edge,
     may_find: usize,
-    /// The first item for which it had no room left.
+    /// Position of the first matching job that the search skipped because it had reached its limit.
     stopped: Option<Edge>,
 }
 
-/// Whether one of `walks` lets in the class of the item at `order`.
+/// Whether one of the searches loads the class of the job at `order`. Updates their progress.
 pub(super) fn lets_in(walks: &mut [Walk], class: &Class, order: &Order) -> bool {
     let meets = |walk: &Walk| {
         walk.stopped.is_none() && !walk.from.covers(order) && walk.search.admits(class)
@@ -78,7 +80,8 @@ pub(super) fn lets_in(walks: &mut [Walk], class: &Class, order: &Order) -> bool 
 }
 
 impl Line {
-    /// Wants what the store may hold for `filter` of classes that are not in memory: all of it, or what stands `before` an item.
+    /// Requests a read for jobs that match `filter` in classes that are not in memory. `before` limits how far to
+    /// search.
     pub(super) fn search(&mut self, filter: Option<&Filter>, before: Option<&Order>) {
         let is_known = |edge: &Edge| before.map_or(*edge == Edge::End, |at| edge.covers(at));
         if is_known(&self.edge) {
@@ -108,13 +111,13 @@ impl Line {
         own.max(&self.edge).clone()
     }
 
-    /// How far a class without key is known while it is not in memory.
+    /// The boundary of a class that is not in memory: it has no jobs before this position.
     pub(super) fn known_outside(&self, class: &Class) -> &Edge {
         let searches = self.searched.iter().filter(|(s, _)| s.admits(class));
         searches.map(|(_, edge)| edge).fold(&self.edge, Ord::max)
     }
 
-    /// An item is in the store only, because its class found no room.
+    /// Moves the boundaries back for a job that stays only in the store, because its class does not fit in memory.
     pub(super) fn leave_outside(&mut self, class: &Class, offer: Offer) {
         let place = Edge::At(offer.order.clone(), false);
         let searches = self.searched.iter_mut().filter(|(s, _)| s.admits(class));
@@ -127,14 +130,14 @@ impl Line {
         if has_moved {
             self.void_page();
         }
-        // The page under way may be older than the item, and would move the edges past it.
+        // The page being read may predate the job, and would move the boundaries past it.
         self.note(|notes| notes.offered.push(offer));
         if self.heads.is_empty() {
             self.search(None, None);
         }
     }
 
-    /// The searches that asked for a page and whose edge lies inside this one.
+    /// Starts the pending searches whose boundary lies inside the current page.
     pub(super) fn begin_walks(&mut self, lies_inside: impl Fn(&Edge) -> bool) -> Vec<Walk> {
         let walks = std::mem::take(&mut self.asking).into_iter();
         let walks = walks.map(|search| Walk {
@@ -146,7 +149,7 @@ impl Line {
         walks.filter(|walk| lies_inside(&walk.from)).collect()
     }
 
-    /// Remembers how far they came in a page that ends at `to`.
+    /// Records how far each search got in a page that ends at `to`.
     pub(super) fn end_walks(&mut self, walks: Vec<Walk>, to: &Edge) {
         if self.searched.len() >= self.bounds.classes.max(SEARCHES_OF_PAGE) {
             self.searched.clear();
@@ -158,13 +161,14 @@ impl Line {
         self.searched.retain(|_, edge| *edge > self.edge);
     }
 
-    /// Forgets the classes furthest back when searches have let in too many that nobody took.
+    /// Evicts the classes furthest from the head when searches have loaded too many.
     pub(super) fn thin_out(&mut self) {
         if self.classes.len() - self.keyed <= 2 * self.bounds.classes + self.held.len() {
             return;
         }
         self.searched.clear();
-        // One of each stays to tell which kinds are held, or searches would let them in again.
+        // Keep one class for each block. Otherwise the block would be forgotten, and searches would load its classes
+        // again.
         let telling: BTreeSet<_> = self.held.values().filter_map(BTreeSet::first).collect();
         let first_place = |w: &Window| {
             let first = w.items.keys().next();

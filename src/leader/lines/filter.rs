@@ -1,4 +1,4 @@
-//! Which work a claim asks for.
+//! Matches jobs against the kinds, labels and tenants that a claim accepts.
 
 use std::collections::BTreeSet;
 
@@ -8,19 +8,18 @@ use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
 use punctual_model::host;
 
-/// What a worker takes.
+/// Selects the jobs that a worker accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Filter {
-    /// Handlers it has; `None`: all.
+    /// Job kinds that the worker can run. `None` means all.
     pub kinds: Option<BTreeSet<Kind>>,
-    /// What it shows to `requires`.
+    /// The worker's labels, which are matched against a job's `requires`.
     pub labels: Labels,
-    /// Tenants whose work it may get; `None`: all.
+    /// Tenants whose jobs the worker may get. `None` means all.
     pub tenants: Option<BTreeSet<TenantNo>>,
 }
 
 impl Filter {
-    /// What a claim asks for.
     #[must_use]
     pub fn of(claim: &Claim) -> Self {
         let kinds = claim.kinds.as_ref();
@@ -31,7 +30,8 @@ impl Filter {
         }
     }
 
-    /// Whether the worker may take work of this kind that requires these labels. It may show several values (`ann,bob`) or all (`*`).
+    /// Whether the worker can run a job with this kind and these required labels. A worker's label may list several
+    /// values (`ann,bob`) or match all (`*`).
     #[must_use]
     pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
         host::admits((self.kinds.as_ref(), &self.labels), kind, requires)

@@ -1,6 +1,6 @@
-//! A page comes into memory.
+//! Merges a page read from the store into the in-memory ready queue.
 //!
-//! Callers: `leader::admission`. Invariant: a page moves an edge only if that lies inside it, and never past an item that it left out.
+//! Invariant: a page only advances boundaries that lie inside it, and never past a job that it left out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use crate::lines::crowd::{Walk, lets_in};
 use crate::lines::page::Page;
 use crate::lines::{Class, Edge, Line, Offer, Order};
 
-/// A page while it is merged.
+/// Working state for merging one page.
 struct Merge {
     from: Edge,
     to: Edge,
     passed_by: BTreeSet<Order>,
     withdrawn: BTreeSet<Order>,
     walks: Vec<Walk>,
-    /// Classes that stop inside the page for want of room.
+    /// Classes for which only part of the page fits in memory.
     full: BTreeSet<Arc<Class>>,
-    /// The first item of a class that found no room at all.
+    /// Position of the first job whose class did not fit in memory.
     outside: Option<Edge>,
     brought: usize,
 }
@@ -30,7 +30,7 @@ impl Merge {
 }
 
 impl Line {
-    /// Merges a page read from where [`Line::begin_page`] said.
+    /// Merges the page that [`ReadyQueue::begin_page`] requested.
     pub fn end_page(&mut self, page: Page) {
         let Some(loading) = self.loading.take() else {
             return;
@@ -48,7 +48,8 @@ impl Line {
             outside: None,
             brought: 0,
         };
-        // A split may empty a class, which is then forgotten: that must not happen after the page has left items of it out.
+        // Split classes first. A split can empty and drop a class, which is unsafe once the merge has skipped some of
+        // its jobs.
         for offer in page.items.iter().filter(|offer| offer.is_limited) {
             let _split = self.class_for(offer.order.0, &offer.value, true);
         }
@@ -64,13 +65,13 @@ impl Line {
             self.barren + 1
         };
         if (self.barren > 0 || self.ageing.is_some()) && self.has_room() {
-            // What comes later in the line is passed by once, not each time that somebody asks.
+            // Keep reading, so that the rest of the queue is scanned once rather than for every claim.
             self.want(Some(self.edge.clone()));
         }
         for offer in loading.offered {
             self.offer(offer);
         }
-        // A class that has run out must not wait until all others have.
+        // Refill each empty class now, without waiting for the others to run out.
         self.want_short(|_| true);
         if self.heads.is_empty() {
             self.want_more(None);
@@ -93,7 +94,7 @@ impl Line {
         let is_known = window.edge.covers(&offer.order);
         let is_passed_by = merge.passed_by.contains(&offer.order);
         if is_known && is_passed_by {
-            // What the page left out may reach beyond the edge.
+            // The rows that the page skipped may extend beyond the class's boundary.
             merge.full.insert(Arc::clone(&class));
         }
         if is_known || !merge.has_inside(&window.edge) || merge.full.contains(&class) {

@@ -1,6 +1,6 @@
-//! Which item of a line is next for a worker: by priority, by age, and by what it prefers.
+//! Chooses a worker's next job in a ready queue, by priority, age and the job's preferred workers.
 //!
-//! Invariant: all items age equally fast, so their order does not change with time, and nothing is written or sorted again.
+//! Invariant: all jobs age equally fast, so their order never changes, and nothing needs rewriting or sorting again.
 
 use std::borrow::Cow;
 
@@ -8,8 +8,8 @@ use crate::lines::{Class, Edge, Filter, Line, Order};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::LineValue;
 
-/// The place of an item among the heads of classes. With ageing: as if it had the highest priority, and had come one span later
-/// for each priority that it lacks.
+/// The sort key for comparing the first jobs of different classes. With ageing, a job sorts as if it had top priority
+/// but arrived one ageing interval later for each priority level that it lacks.
 pub(super) fn aged(order: &Order, ageing: Option<Millis>) -> Cow<'_, Order> {
     let (rank, at, id) = order;
     ageing.map_or(Cow::Borrowed(order), |span| {
@@ -21,14 +21,14 @@ pub(super) fn aged(order: &Order, ageing: Option<Millis>) -> Cow<'_, Order> {
     })
 }
 
-/// Until when an item is kept from a worker, for those that it prefers.
+/// If the job prefers other workers than this one, returns the time until which it is reserved for them.
 fn kept_until(class: &Class, order: &Order, filter: &Filter) -> Option<Timestamp> {
     let prefers = class.prefers.as_ref()?;
     (!filter.admits(&class.kind, &prefers.labels)).then(|| order.1.plus(prefers.wait))
 }
 
 impl Line {
-    /// The first item of each class that `filter` admits and nothing holds.
+    /// The first job of each unblocked class that matches `filter`.
     fn firsts(&self, filter: &Filter) -> impl Iterator<Item = (&Class, (&Order, &LineValue))> {
         let admitted = self
             .heads
@@ -48,7 +48,7 @@ impl Line {
         })
     }
 
-    /// When a worker that finds nothing may have what is kept for others.
+    /// The earliest time at which a job reserved for preferred workers becomes available to this worker.
     #[must_use]
     pub fn opens_at(&self, filter: &Filter) -> Option<Timestamp> {
         self.firsts(filter)
@@ -56,7 +56,7 @@ impl Line {
             .min()
     }
 
-    /// Rank of the first item that may go, to compare with other lines of the queue; the lowest goes first.
+    /// Rank of the first unblocked job, for comparison with the queue's other tenants. The lowest rank goes first.
     #[must_use]
     pub fn head_rank(&self) -> Option<u64> {
         let ((rank, at, _), _) = self.heads.first_key_value()?;
@@ -65,7 +65,7 @@ impl Line {
         }))
     }
 
-    /// Follows the setting of the queue. Another one makes other classes, so a line that holds anything is read again.
+    /// Applies the queue's ageing setting. Classes depend on it, so a change makes a non-empty queue reload.
     pub fn age_by(&mut self, ageing: Option<Millis>) {
         if ageing != self.ageing && !self.is_idle() {
             self.void_page();

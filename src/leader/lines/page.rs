@@ -1,7 +1,7 @@
-//! Reading a stored line.
+//! Reads a page of a ready queue from the store.
 //!
-//! Callers: the office, in jobs. Invariant: of rows that are alike a page brings the first ones, and says where it passed by
-//! the rest; so a long stretch of work that cannot go costs a look at each row and no memory.
+//! Invariant: among rows with equal values, a page returns only the first ones, and marks where it began to skip. So a
+//! long run of blocked jobs costs a scan but no memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -12,34 +12,34 @@ use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::outcome::LineValue;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// Rows with equal values that a page brings.
+/// Maximum number of rows with equal values in a page.
 const ALIKE: usize = 1_024;
-/// Rows that a page brings in all.
+/// Maximum total number of rows in a page.
 const ITEMS: usize = 8_192;
 
-/// What is to be read of a line.
+/// The part of a stored ready queue to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// From here on.
+    /// Where the read starts.
     pub from: Edge,
-    /// Rows to look at.
+    /// Maximum number of rows to scan.
     pub rows: usize,
 }
 
-/// What was read of a line.
+/// The result of reading part of a stored ready queue.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Items in order; the store does not know which keys have limits.
+    /// Jobs in queue order. The caller must set `is_limited`, because the stored rows do not record it.
     pub items: Vec<Offer>,
-    /// Those of them from which on, themselves included, rows with the same value were passed by.
+    /// Positions from which (inclusive) the page skipped rows with the same value.
     pub passed_by: BTreeSet<Order>,
-    /// Rows that it looked at.
+    /// Number of rows scanned.
     pub looked: usize,
-    /// The last of them; `None`: the line ended.
+    /// Position of the last scanned row, or `None` if the scan reached the end of the queue.
     pub last: Option<Order>,
 }
 
-/// Values seen in a page, by their bytes: a backlog repeats few.
+/// Maps a row's bytes to its decoded value and its count in this page. A backlog usually has few distinct values.
 type Seen = BTreeMap<Vec<u8>, (LineValue, usize)>;
 
 /// Reads a page. Blocks on the disk.
@@ -75,7 +75,7 @@ pub fn read(
             }
             page.looked += 1;
             if last.first() != key.get(prefix.len()) {
-                // Another priority may be another class.
+                // Restart the counts for each priority, because its jobs may form separate classes.
                 seen.clear();
             }
             last.clear();
@@ -98,7 +98,7 @@ pub fn read(
     Ok(page)
 }
 
-/// Takes a row into the page, unless there are enough like it.
+/// Adds a row to the page, unless the page has enough rows with the same value.
 fn look_at(order: &[u8], bytes: &[u8], seen: &mut Seen, page: &mut Page) -> Result<(), Fault> {
     if !seen.contains_key(bytes) {
         seen.insert(bytes.to_vec(), (value::decode(bytes)?, 0));

@@ -1,4 +1,4 @@
-//! Lines against hand-made stores: classes, edges, holds, and pages that are late.
+//! Tests the ready queue against a fake store: classes, boundaries, blocked jobs and outdated pages.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ mod crowded;
 
 const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();
 
-/// A stored line, read as [`page::read`] reads it.
+/// A fake stored ready queue that returns pages like [`page::read`].
 #[derive(Clone, Debug, Default)]
 struct Stored(BTreeMap<Order, LineValue>);
 
@@ -77,7 +77,7 @@ fn head(line: &Line) -> Option<u64> {
     found(line, &Filter::default())
 }
 
-/// Reads pages while they are wanted; answers how many rows they looked at.
+/// Reads pages until none is needed. Returns the number of rows scanned.
 fn read_all(line: &mut Line, stored: &Stored) -> usize {
     let mut rows = 0;
     while line.wants_page() {
@@ -89,7 +89,7 @@ fn read_all(line: &mut Line, stored: &Stored) -> usize {
     rows
 }
 
-/// What a worker finds that waits: pages are read as long as they are wanted on its account.
+/// Reads pages as for a waiting worker. Returns the job found, if any, and the number of rows scanned.
 fn sought(line: &mut Line, stored: &Stored, filter: &Filter) -> (Option<u64>, usize) {
     let mut rows = 0;
     while found(line, filter).is_none() {
@@ -135,7 +135,7 @@ fn what_happens_while_a_page_is_read_is_merged() {
 fn a_rare_class_is_read_on_while_another_has_work() {
     let mut stored = Stored::default();
     let mut line = Line::empty();
-    // More than memory keeps of `rare`, a stretch that nobody takes, the last one, and new work behind that.
+    // In order: more `rare` jobs than fit in memory, jobs that no worker accepts, a last `rare` job, and a new kind.
     for (range, kind) in [
         (0..5_000, "rare"),
         (5_000..9_000, "other"),
@@ -155,7 +155,7 @@ fn a_rare_class_is_read_on_while_another_has_work() {
     for n in 0..5_000 {
         line.take(&order(n)).expect("the first of its class");
         stored.0.remove(&order(n));
-        // Pages come later than the grants that want them.
+        // Delay page reads, as they lag behind the grants that trigger them.
         if found(&line, &filter) != Some(n + 1) {
             read_all(&mut line, &stored);
         }
@@ -169,7 +169,7 @@ fn rows_that_a_page_passed_by_are_not_lost_behind_known_ones() {
     stored.0.extend((0..1_000).map(|n| (order(n), value("a"))));
     let mut line = Line::unread();
     read_all(&mut line, &stored);
-    // For another class a page is read from further ahead. It passes by all from the second on, up to the end.
+    // Another class triggers a read from the start. That page skips every row from the second to the end.
     line.want(Some(Edge::Start));
     line.begin_page().expect("it wants one");
     let items = (0..2).map(|n| offer(order(n), value("a"))).collect();
@@ -209,7 +209,7 @@ fn a_flood_while_a_page_is_read_makes_it_be_read_again() {
     assert!(line.wants_page());
 }
 
-/// However much stands in front that cannot go, what can is found without a look at the store.
+/// A runnable job is found without reading the store, however many blocked jobs precede it.
 #[test]
 fn a_backlog_that_cannot_go_hides_nothing_and_takes_no_room() {
     let blocked = [
@@ -265,7 +265,7 @@ fn after_an_election_a_backlog_is_passed_by_once() {
     assert_eq!(found(&line, &takes("new")), Some(300_001));
 }
 
-/// Nobody asks a line of which nothing may go.
+/// A fully blocked queue is offered to no worker, so it must read on by itself.
 #[test]
 fn what_is_held_at_the_head_of_an_unread_line_is_passed_by() {
     let mut stored = Stored::default();
@@ -326,7 +326,7 @@ fn held_classes_step_aside_and_come_back_in_their_place() {
     assert_eq!(head(&line), Some(2));
 }
 
-/// The key got its limit when the work was ready.
+/// The concurrency key gets its limit after its jobs are already in the ready queue.
 #[test]
 fn a_key_is_told_apart_from_the_time_on_when_it_holds_something() {
     let mut stored = Stored::default();
@@ -393,7 +393,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What the item `n` is, always the same: one of three kinds, and of two keys or none.
+/// The fixed attributes of job `n`: one of three kinds, and one of two concurrency keys or none.
 fn nature(n: u64) -> LineValue {
     let kind = format!("k{}", n % 3);
     match n % 4 {
@@ -404,8 +404,8 @@ fn nature(n: u64) -> LineValue {
 }
 
 proptest! {
-    /// Against the whole line: what is found is the first of its class, and once nothing is left to read, the first of all
-    /// that may go.
+    /// Compared with the stored queue, the job found is the first of its class. Once reading is complete, it is the
+    /// first runnable job overall.
     #[test]
     fn what_is_found_is_the_first_that_may_go(
         ops in proptest::collection::vec(op(), 1..200),

@@ -1,6 +1,6 @@
-//! The sweep that keeps dead letters within their queue's limit and groups those from before feature level 2.
+//! Keeps each queue's dead letters within its limit, and groups dead letters written before feature level 2.
 //!
-//! Callers: the office, as a job. Grouping reads all history once in a cluster's life; a new leader starts an unfinished pass again.
+//! Grouping reads the whole history once in a cluster's life. A new leader restarts an unfinished pass.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,16 @@ use punctual_state::resident::Resident;
 
 /// How often limits are checked.
 pub const EVERY: Millis = Millis::secs(10);
-/// Pause while more is over a limit: long enough for the last command to be applied.
+/// Delay between steps while work remains. Long enough for the previous command to be applied.
 const WHILE_BEHIND: Millis = Millis(100);
-/// The pause after a check is at least a millisecond for so many rows, so that large histories take a small share of one core.
+/// After a check, pause one millisecond per this many rows read, so that a large history uses only a small share of one
+/// core.
 const ROWS_PER_MS: usize = 10;
 
-/// How the sweep goes on.
+/// When and where the dead letter cleanup continues.
 #[derive(Clone, Debug, Default)]
 pub struct Next {
-    /// After this pause.
+    /// Delay before the next step.
     pub pause: Millis,
     /// Grouping continues at this key of history; empty: at the start.
     pub from: Vec<u8>,
@@ -38,14 +39,15 @@ fn limits(resident: &Resident) -> BTreeMap<QueueNo, u64> {
         .collect()
 }
 
-/// Whether the sweep may find anything.
+/// Whether the dead letter cleanup may have any work.
 #[must_use]
 pub fn is_needed(resident: &Resident) -> bool {
     resident.cluster.has(feature::DEAD_LETTER_LIMITS)
         && (!resident.cluster.dead_letters_grouped || !limits(resident).is_empty())
 }
 
-/// One step of the sweep. Limits wait until everything is grouped, because the groups hold the counts. Blocks on the disk.
+/// Runs one step of the cleanup. Limits apply only once everything is grouped, because the groups hold the counts.
+/// Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.

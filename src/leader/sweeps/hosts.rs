@@ -1,4 +1,4 @@
-//! The sweep that finds forgotten hosts, so that their rows are deleted and the audit log records it.
+//! Finds hosts that have been silent for too long, so that their rows are deleted and the audit log records it.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,10 +11,10 @@ use punctual_model::host::{Host, NoteHosts};
 use punctual_state::replica::Replica;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// How often the sweep reads all hosts.
+/// How often all hosts are checked.
 pub const EVERY: Millis = Millis::minutes(10);
 
-/// Blocks on the disk.
+/// Builds a cleanup command for each tenant with expired hosts. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.

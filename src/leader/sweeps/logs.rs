@@ -1,6 +1,4 @@
-//! The sweep that deletes the logs of expired and deleted executions.
-//!
-//! Callers: the office, as a job. A new leader starts again at the first row.
+//! Deletes the job logs of expired and deleted executions. A new leader starts again at the first row.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,17 +11,17 @@ use punctual_model::log::DeleteLogs;
 use punctual_state::replica::Replica;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// How often the sweep looks for expired logs.
+/// How often to look for expired logs.
 pub const EVERY: Millis = Millis::secs(10);
-/// Pause while logs are left: long enough for the last command to be applied.
+/// Delay between steps while expired logs remain. Long enough for the previous command to be applied.
 const WHILE_BEHIND: Millis = Millis(20);
-/// Executions in one command.
+/// Maximum number of executions whose logs one command deletes.
 const LOGS_MAX: usize = 200;
 
-/// By retention class, a key before which no row is left. It saves reading past millions of deleted rows.
+/// For each retention class, the key at which the next scan starts. This avoids scanning millions of deleted rows.
 pub type Cursors = BTreeMap<u8, Vec<u8>>;
 
-/// One step of the sweep. Blocks on the disk.
+/// Runs one step of the log cleanup. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.

@@ -1,4 +1,4 @@
-//! Clocks that tests move, and what the others' clocks say.
+//! Provides clocks and peer clock verdicts that tests control.
 
 use std::sync::Arc;
 
@@ -9,10 +9,11 @@ use super::START;
 use crate::clock::{PeerClocks, PeerVerdict};
 use punctual_base::time::{Clock, Millis, Timestamp};
 
-/// Tokio's time, which tests pause, as a wall clock that they move; or time that passes only when they say so.
+/// A test clock that follows tokio's paused time, or that only moves on request. Tests can also make its wall clock
+/// jump.
 pub struct PausedClock {
     start: Timestamp,
-    /// `None`: by hand.
+    /// Tokio's time at the start, or `None` for a manual clock.
     begin: Option<Instant>,
     passed: Mutex<Millis>,
     ahead_ms: Mutex<i64>,
@@ -66,7 +67,7 @@ impl Clock for PausedClock {
     }
 }
 
-/// One node's clock: the shared one, and how far it is off.
+/// One node's clock: the shared clock plus the node's own offset.
 pub(super) struct NodeClock {
     shared: Arc<PausedClock>,
     ahead_ms: Mutex<i64>,
@@ -103,7 +104,7 @@ impl Clock for NodeClock {
     }
 }
 
-/// A verdict that the test gives.
+/// A [`PeerClocks`] that returns the verdict set by the test.
 pub(super) struct SaidVerdict(Mutex<PeerVerdict>);
 
 impl Default for SaidVerdict {

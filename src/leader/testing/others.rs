@@ -1,11 +1,11 @@
-//! Members that only say what they read.
+//! Provides fake cluster members that only report their feature level.
 
 use std::collections::BTreeMap;
 
 use punctual_base::time::{Millis, Timestamp};
 use punctual_raft::{Members, NodeAddress, PeerClock};
 
-/// Nodes, numbered from 100, and the feature level that each reads.
+/// Maps node ids, starting at 100, to the feature level that each supports.
 #[derive(Clone, Default)]
 pub(super) struct Others(BTreeMap<u64, u16>);
 

@@ -1,4 +1,4 @@
-//! What the log of a fake cluster has seen.
+//! Records the commands that a fake cluster commits, and checks their invariants.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +11,27 @@ use punctual_model::command::schedules::{ScheduleCommand, Step};
 use punctual_model::command::{Batch, Command, codec};
 use punctual_state::replica::BatchAnswer;
 
-/// What went through the log, and the rules that it must keep.
+/// Statistics about committed commands. Recording an entry panics if it violates an invariant.
 #[derive(Debug, Default)]
 pub struct Witness {
-    /// Occurrences created or skipped, with how often.
+    /// How often each occurrence was fired.
     pub created: BTreeMap<(TenantNo, ScheduleId, Timestamp), u32>,
     /// Executions created by occurrences, in order.
     pub executions: Vec<ExecutionId>,
-    /// Last token of each execution.
+    /// The latest fencing token of each execution.
     tokens: BTreeMap<ExecutionId, u64>,
-    /// First grants: execution, and log time.
+    /// The log time of each execution's first grant.
     pub granted: Vec<(ExecutionId, Timestamp)>,
-    /// Commands that went through, and entries.
+    /// Number of committed commands.
     pub commands: u64,
-    /// Entries that were committed.
+    /// Number of committed entries.
     pub entries: u64,
-    /// Executions that a lease was taken from because its time was over.
+    /// Number of expired leases.
     pub expired: u32,
     /// Largest entry, in bytes.
     pub entry_max: usize,
-    /// A cursor may have gone back: apply then passes over what has run.
+    /// Whether a clock correction may have moved a cursor back. The state machine then skips occurrences that already
+    /// ran.
     is_retimed: bool,
 }
 

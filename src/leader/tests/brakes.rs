@@ -1,4 +1,4 @@
-//! An outage of what the work needs, with workers that go on claiming.
+//! Tests circuit breakers during an outage of a service that jobs depend on, while workers keep claiming.
 
 use std::iter::repeat_n;
 
@@ -12,7 +12,7 @@ use punctual_model::command::admin::PutBrake;
 const WORKERS: usize = 8;
 const BATCH: u32 = 25;
 
-/// Calls of the dependency, by second since the start.
+/// Number of calls to the failing service in each second since the start.
 type Calls = Arc<Mutex<BTreeMap<u64, usize>>>;
 
 fn scopes() -> [BrakeScope; 3] {
@@ -24,7 +24,7 @@ fn scopes() -> [BrakeScope; 3] {
     ]
 }
 
-/// `count` due executions that have two attempts, under a brake.
+/// Submits `count` due executions with two attempts each, and configures the circuit breaker.
 async fn backlog(cluster: &Cluster, count: usize, scope: BrakeScope, spec: Option<BrakeSpec>) {
     let leader = cluster.leader().await;
     let mut work = template();
@@ -38,7 +38,7 @@ async fn backlog(cluster: &Cluster, count: usize, scope: BrakeScope, spec: Optio
     carry_out(&leader, [envelope(PutBrake { scope, spec }.into())]).await;
 }
 
-/// Each batch takes 100 ms, and fails before second `back`.
+/// Runs a worker. Each batch takes 100 ms, and fails until the outage ends at second `back`.
 async fn work(cluster: Arc<Cluster>, number: usize, back: u64, calls: Calls) {
     let mut claim = a_claim(
         &worker(&format!("w{number}")),
@@ -63,7 +63,7 @@ async fn work(cluster: Arc<Cluster>, number: usize, back: u64, calls: Calls) {
     }
 }
 
-/// An outage of `back` seconds with a change of leader in its middle, and three minutes more.
+/// Simulates an outage of `back` seconds with a leader change halfway, then three minutes of recovery.
 async fn outage(
     count: usize,
     back: u64,
@@ -114,7 +114,7 @@ async fn is_survived(count: usize, back: u64, scope: BrakeScope) {
     );
     assert!(first - back <= 10, "{scope}: found by the next probe");
     for (second, calls) in &good {
-        // The rate doubles every five seconds; a new step adds its burst.
+        // The rate doubles every five seconds, and each increase allows an extra burst.
         let rate = 1_usize << ((second - first) / 5);
         assert!(
             *calls <= rate + rate / 4 + 2,

@@ -1,4 +1,4 @@
-//! Claims, reports and leases as workers see them.
+//! Tests claims, reports and leases from a worker's point of view.
 
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ async fn a_claim_without_work_ends_when_its_time_is_over() {
     assert!(now.leases.is_empty() && now.poll_after > Millis::ZERO);
 }
 
-/// What the nodes ask for HTTP calls: also of queues that come into being while the claim waits.
+/// The built-in HTTP worker claims like this. The claim also covers queues that are created while it waits.
 #[tokio::test(start_paused = true)]
 async fn a_claim_of_every_queue_gets_what_is_for_it_wherever_it_is() {
     let cluster = Cluster::one(21).await;
@@ -74,7 +74,7 @@ async fn a_claim_of_every_queue_gets_what_is_for_it_wherever_it_is() {
     assert_eq!(claimed.leases.len(), 1);
     claim.reports = vec![complete(&claimed.leases[0])];
 
-    // Of several queues each has its turn, also behind others' work.
+    // Every queue gets a turn, even if its matching jobs are behind jobs for other workers.
     let mut works = Vec::new();
     for name in ["busy", "other"] {
         works.extend(vec![submission(&queue(name), START, call.clone()); 8]);
@@ -383,7 +383,7 @@ async fn ten_thousand_pollers_cost_no_more_than_their_answers() {
     assert!(entries < 200, "{entries} entries");
 }
 
-/// A slot of a concurrency key is a live lease: one that stands ready where nobody comes takes none.
+/// Only live leases use a concurrency key's slots. A ready job in a queue without workers uses none.
 #[tokio::test(start_paused = true)]
 async fn a_queue_without_workers_does_not_keep_others_of_a_key_from_running() {
     let cluster = Cluster::one(9).await;

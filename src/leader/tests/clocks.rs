@@ -1,4 +1,4 @@
-//! A node whose wall clock is wrong takes office.
+//! Tests a node that becomes leader with a wrong wall clock.
 
 use super::*;
 use crate::clock::PeerVerdict;
@@ -79,7 +79,7 @@ async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_hi
         matches!(found, Ok(Some(Found::Final(..))))
     };
     assert_eq!(done.iter().filter(|id| kept(id)).count(), 20);
-    // Its clock is set right: it is believed again, and all goes on in time.
+    // Once its clock is corrected, the node trusts it again and the schedule fires on time.
     cluster.jump(1, -100 * DAY);
     cluster.pass(5 * 60_000).await;
     let leader = cluster.leader().await;

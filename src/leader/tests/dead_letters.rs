@@ -1,4 +1,4 @@
-//! The leader's sweeps over dead letters: limits, expiry, and groups for those of an old release.
+//! Tests the cleanup of dead letters: limits, expiry, and grouping those that an old release wrote.
 
 use super::operations::dead_letters;
 use super::*;
@@ -27,7 +27,7 @@ async fn a_limit_drops_the_oldest_dead_letters() {
     use punctual_state::reader::lists::{Search, Size};
     let cluster = Cluster::one(41).await;
     let leader = cluster.leader().await;
-    // More than one command drops.
+    // Create more dead letters than one command can delete.
     dead_letters(&leader, 600).await;
     cluster.pass(1_000).await;
     let between = leader.now();
@@ -98,7 +98,7 @@ async fn dead_letters_from_before_groups_are_grouped_after_the_upgrade() {
 async fn a_sweep_that_falls_behind_reports_its_backlog() {
     let cluster = Cluster::one(44).await;
     let leader = cluster.leader().await;
-    // Chosen ids cut a sweep sooner than other rows do.
+    // Rows with client-chosen ids reach a cleanup step's limit sooner than other rows.
     let cancelled = (0..1_000).flat_map(|n| {
         use punctual_model::command::executions::{CancelExecution, CancelMode};
         let id = ExecutionId::new(&format!("e{n}")).expect("a good name");
@@ -121,6 +121,6 @@ async fn a_sweep_that_falls_behind_reports_its_backlog() {
         swept.expect("readable").backlog
     };
     assert_eq!(backlog_after(29), Millis::ZERO);
-    // They are kept for 30 days, in buckets of one day.
+    // Cancelled executions are kept for 30 days, in buckets of one day.
     assert!((Millis::days(9)..=Millis::days(10)).contains(&backlog_after(40)));
 }

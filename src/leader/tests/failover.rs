@@ -1,4 +1,4 @@
-//! Leadership changes at random moments: nothing lost, nothing doubled, nothing expired by the change itself.
+//! Tests that leader changes at random moments lose no work, duplicate none, and expire no lease.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::*;
 use crate::testing::START;
 use punctual_base::rule::When;
 
-/// A worker that goes on over changes of leader, and sometimes falls silent with its leases.
+/// Runs a worker that survives leader changes, and abandons `lazy` percent of its leases.
 async fn stubborn_worker(cluster: Arc<Cluster>, name: WorkerId, lazy: u64) {
     let mut reports = Vec::new();
     loop {
@@ -33,8 +33,8 @@ async fn stubborn_worker(cluster: Arc<Cluster>, name: WorkerId, lazy: u64) {
     }
 }
 
-/// Each schedule has decided every occurrence once. Answers how many executions have ended, and how many occurrences were
-/// skipped.
+/// Asserts that every occurrence was fired or skipped exactly once. Returns the numbers of ended executions and skipped
+/// occurrences.
 async fn check_schedules(cluster: &Cluster, seed: u64) -> (u64, u64) {
     let leader = cluster.leader().await;
     let (mut ended, mut skipped_in_all) = (0, 0);
@@ -106,7 +106,7 @@ async fn run_with_changes(seed: u64) {
     }
     cluster.pass(90_000).await;
     let (ended, skipped) = check_schedules(&cluster, seed).await;
-    // The nodes' counters together tell of everything once.
+    // Summed over all nodes, the metrics count each event exactly once.
     let sum = |name| total(&cluster.leaders, name);
     assert_eq!(sum("executions_finished_total"), ended as f64);
     assert_eq!(sum("occurrences_skipped_total"), skipped as f64);
@@ -166,7 +166,7 @@ async fn a_leader_without_a_majority_tells_its_callers_within_three_seconds() {
         begun.elapsed()
     );
     assert!(!old.in_office());
-    // Whoever comes now is sent away at once; what the old leader may still propose leads nowhere.
+    // The old leader must not resume leading, because its proposals can never commit.
     cluster.pass(5_000).await;
     assert!(!old.in_office());
     cluster.exorcise();
@@ -228,7 +228,7 @@ async fn an_election_expires_no_lease() {
         .await;
     let leases = claimed.expect("an answer").leases;
     assert_eq!(leases.len(), 50);
-    // Just before their deadline the leader is gone, for longer than they had left.
+    // The leader fails just before the leases expire, and the outage lasts past their deadline.
     cluster.pass(9_000).await;
     cluster.depose();
     cluster.pass(4_000).await;
@@ -250,8 +250,8 @@ async fn an_election_expires_no_lease() {
     cluster.check();
 }
 
-/// A report of the former leader's term may be applied while the next one takes office: its lease is counted out once. The
-/// office itself compares its count with the state ([`crate::admission::Admission::check_leased`]).
+/// A report from the previous term may be applied while the new leader starts. Its lease must be subtracted only once,
+/// which the leader asserts itself in [`crate::admission::Admission::check_leased`].
 #[tokio::test(start_paused = true)]
 async fn leases_that_end_around_an_election_are_counted_out_once() {
     for seed in 0..12 {

@@ -1,4 +1,5 @@
-//! Tenants share a queue, however much each has. The tests at full size are a part of `scripts/acceptance`.
+//! Tests that tenants share a queue fairly, however large their backlogs. `scripts/acceptance` runs the full-size
+//! tests.
 
 use std::iter::repeat_n;
 
@@ -79,7 +80,7 @@ async fn ten_start_within_one_round_beside_a_million() {
     ten_start_within_one_round_beside(1_000_000).await;
 }
 
-/// The work of the light tenant has the higher priority and takes five times as long.
+/// Jobs of the tenant with the lower weight have a higher priority and take five times as long.
 #[tokio::test(start_paused = true)]
 async fn weights_of_one_to_three_hold_within_five_percent_of_leased_time() {
     let cluster = Cluster::one(51).await;

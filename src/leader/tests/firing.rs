@@ -1,4 +1,4 @@
-//! What becomes due: when, in what order, how often.
+//! Tests when due work fires, in which order, and how often.
 
 use super::*;
 use crate::testing::START;
@@ -34,20 +34,20 @@ fn start_workers(leader: &Arc<Leader>, count: usize, batch: u32) {
     }
 }
 
-/// Puts a schedule, which is answered.
+/// Writes a schedule and returns the outcome.
 async fn put(leader: &Arc<Leader>, cluster: &Cluster, name: &str, spec: ScheduleSpec) -> Outcome {
     let outcome = put_schedule(leader, cluster, name, spec).await;
     outcome.expect("an answer")
 }
 
-/// Where a schedule stands; `None`: there is none.
+/// A schedule's status, or `None` if it does not exist.
 fn status_of(cluster: &Cluster, name: &str) -> Option<ScheduleStatus> {
     let id = ScheduleId::new(name).expect("a good name");
     let found = cluster.replica().read().schedule(TenantNo::DEFAULT, &id);
     found.expect("readable").map(|(_, status)| status)
 }
 
-/// Leases of up to `max` executions, for worker `w`.
+/// Claims up to `max` executions for worker `w`.
 async fn claim(leader: &Arc<Leader>, max: u32) -> Vec<Granted> {
     let claim = a_claim(&worker("w"), "work", max, Millis::secs(1));
     leader.claim(claim).await.expect("an answer").leases
@@ -297,7 +297,7 @@ async fn a_raised_limit_lets_all_parked_work_in() {
     put_key(Some(1)).await.expect("an answer");
     let mut narrow = template();
     narrow.concurrency_key = Some("narrow".into());
-    // One holds the only slot, so that the others park.
+    // One job takes the key's only slot, so that the others are parked.
     leader
         .submit(vec![submission(&queue("work"), START, narrow.clone())])
         .await
@@ -329,7 +329,7 @@ async fn an_edit_finds_what_is_due_already_decided() {
     put(&leader, &cluster, "tick", spec.clone()).await;
     let mut edits = 0;
     for n in 0..40_u8 {
-        // Edits fall on the very millisecond of an occurrence.
+        // Each edit happens in the exact millisecond of an occurrence.
         let to_next = 10_000 - leader.now().millis().rem_euclid(10_000) as u64;
         cluster.pass(to_next).await;
         let mut edit = spec.clone();
@@ -431,13 +431,13 @@ async fn whoever_waits_for_a_time_finds_everything_due_by_then_decided() {
     assert!(next.is_some_and(|next| next.due_at > until), "{next:?}");
     assert!(value(&leader, "executions_due_total") >= 3_000.0);
     cluster.check();
-    // Nothing due: at once.
+    // With nothing due, the request returns immediately.
     let before = leader.now();
     leader.caught_up(before).await.expect("an answer");
     assert!(leader.now().since(before) <= Millis(300));
 }
 
-/// Its distance is counted from the end of what ran, also over a change of leader; it never meets itself.
+/// The interval counts from the end of the previous run, even across a leader change, so runs never overlap.
 #[tokio::test(start_paused = true)]
 async fn an_after_end_rule_fires_so_long_after_each_end() {
     let cluster = Cluster::new(31, 3);
@@ -463,7 +463,7 @@ async fn an_after_end_rule_fires_so_long_after_each_end() {
         let waited = leader.now().since(before);
         assert!((60_000..62_000).contains(&waited.0), "{round}: {waited:?}");
         assert_eq!(status().next, None, "nothing is planned beside what runs");
-        // It runs for nine seconds.
+        // The job runs for nine seconds.
         cluster.pass(9_000).await;
         claim.reports = claimed.leases.iter().map(complete).collect();
         claim.wait = Millis::ZERO;

@@ -1,4 +1,4 @@
-//! The leader's part in batches and runs on every host.
+//! Tests how the leader handles batches and schedules that run on every host.
 
 use super::*;
 use punctual_base::rule::When;

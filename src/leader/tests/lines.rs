@@ -1,4 +1,4 @@
-//! Work that cannot go keeps nothing else from going, whatever holds it and however much of it there is.
+//! Tests that blocked jobs never delay runnable ones, whatever blocks them and however many there are.
 
 use tokio::time::Instant;
 
@@ -54,7 +54,7 @@ fn rows_read(cluster: &Cluster) -> f64 {
     total(&cluster.leaders, "leader_ready_rows_read_total")
 }
 
-/// What stands in front, and the claim that may not take it.
+/// Sets up one way to block jobs. Returns the blocked jobs' template, and a claim that cannot get them.
 async fn blocked(case: usize, leader: &Arc<Leader>) -> (JobTemplate, Claim) {
     let mut front = template();
     front.kind = kind("front");
@@ -114,7 +114,7 @@ async fn others_pass_a_backlog_of(backlog: usize) {
         let (front, claim) = blocked(case, &leader).await;
         submit_many(&leader, "work", backlog, &front).await;
         if case == 3 {
-            // The one that the rate lets through.
+            // Claim the one job that the rate limit allows.
             let first = leader.claim(claim.clone()).await.expect("an answer");
             assert_eq!(first.leases.len(), 1);
         }
@@ -127,7 +127,7 @@ async fn others_pass_a_backlog_of(backlog: usize) {
         }
         assert!(begin.elapsed().as_millis() < 400, "{:?}", begin.elapsed());
         assert_eq!(rows_read(&cluster) - read, 0.0, "case {case}");
-        // A new leader passes it by once.
+        // A new leader scans the backlog only once.
         submit(&leader, "work", START, 40).await;
         cluster.elect(1);
         let leader = cluster.leader().await;
@@ -170,7 +170,7 @@ async fn claims_read_nothing_of_what_has_ended_or_lies_ahead() {
     assert!((20.0..=40.0).contains(&read), "{read} rows");
 }
 
-/// The first in line for the slot stands where no worker comes.
+/// The first job that waits for the key's slot is in a queue without workers.
 #[tokio::test(start_paused = true)]
 async fn a_free_slot_goes_to_whoever_waits() {
     for waits in [true, false] {
@@ -243,7 +243,7 @@ async fn a_short_claim_gets_what_stands_behind_a_key_that_has_become_full() {
     cluster.check();
 }
 
-/// The leader decides on a promotion, and a person's change reaches the log before it.
+/// The leader decides to release parked jobs, but a user's change to the limit reaches the log first.
 #[tokio::test(start_paused = true)]
 async fn a_promotion_undoes_no_change_of_a_limit() {
     let cluster = Cluster::one(33).await;

@@ -1,4 +1,4 @@
-//! Operations over the leader: paced, and carried out once whoever leads.
+//! Tests that bulk operations keep to their rate, and process each item once across leader changes.
 
 use super::*;
 use punctual_base::ids::OperationId;
@@ -8,7 +8,7 @@ use punctual_model::operation::{
     Selection,
 };
 
-/// Begins an operation on all that is in queue `work`.
+/// Starts a bulk operation on everything in the queue `work`.
 async fn begin(
     leader: &Arc<Leader>,
     action: OperationAction,
@@ -55,7 +55,7 @@ fn row(cluster: &Cluster, id: OperationId) -> Operation {
     cluster.replica().resident().operations[&id].clone()
 }
 
-/// Lets so many executions of queue `work` fail for good.
+/// Creates `count` dead letters in the queue `work`.
 pub(super) async fn dead_letters(leader: &Arc<Leader>, count: usize) {
     let template = JobTemplate {
         retry: RetryPolicy {
@@ -78,7 +78,7 @@ pub(super) async fn dead_letters(leader: &Arc<Leader>, count: usize) {
     }
 }
 
-/// Each dead letter runs again once, although the leader is lost again and again, with steps under way.
+/// Each dead letter is replayed exactly once, although the leader changes repeatedly with steps in flight.
 #[tokio::test(start_paused = true)]
 async fn an_operation_survives_its_leaders_and_does_nothing_twice() {
     for seed in 0..4 {
@@ -107,7 +107,7 @@ async fn an_operation_survives_its_leaders_and_does_nothing_twice() {
     }
 }
 
-/// It keeps to its rate, stops when told, and leaves alone what came after it.
+/// An operation keeps to its rate, can be paused, and ignores executions created after it started.
 #[tokio::test(start_paused = true)]
 async fn an_operation_is_paced_and_paused_and_finds_nothing_new() {
     let cluster = Cluster::one(7).await;
@@ -143,7 +143,7 @@ async fn a_ramp_begins_slowly_and_again_after_a_pause() {
     submit(&leader, "work", leader.now(), 2_500).await;
     let operation = begin(&leader, OperationAction::Cancel, 100, Millis::secs(10)).await;
     for _ in 0..2 {
-        // The areas under the ramp: 125, 375, then 500.
+        // As the rate ramps up, successive five-second periods should process about 125, 375 and 500 items.
         for expected in [100..135, 340..390, 480..520] {
             let before = row(&cluster, operation).done;
             cluster.pass(5_000).await;
@@ -155,7 +155,7 @@ async fn a_ramp_begins_slowly_and_again_after_a_pause() {
     }
 }
 
-/// All five were waiting, and are ready by the time that the operation gets to most of them.
+/// Five executions are waiting when the operation starts, and become ready before it reaches them.
 #[tokio::test(start_paused = true)]
 async fn a_filter_on_states_means_those_of_the_beginning() {
     use ExecutionState::{Ready, Waiting};
@@ -163,7 +163,7 @@ async fn a_filter_on_states_means_those_of_the_beginning() {
         let cluster = Cluster::one(9).await;
         let leader = cluster.leader().await;
         submit(&leader, "work", leader.now().plus(Millis::secs(2)), 5).await;
-        // The newest come first, and keep it busy meanwhile.
+        // The operation handles these newer executions first, which gives the others time to become ready.
         submit(&leader, "work", leader.now(), 4).await;
         let id = begin_in(&leader, OperationAction::Cancel, (1, Millis::ZERO), states).await;
         cluster.pass(15_000).await;

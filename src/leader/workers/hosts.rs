@@ -14,18 +14,18 @@ use punctual_model::host::{self, HostWorker, NoteHosts};
 
 /// How often a worker is reported again.
 const EVERY: Millis = Millis::minutes(1);
-/// Workers in one command. With [`KINDS_MAX`], this keeps the command below its size limit.
+/// Maximum number of workers in one command. With [`KINDS_MAX`], this keeps the command below its size limit.
 const WORKERS_MAX: usize = 16;
 /// A worker with more kinds is recorded as taking all kinds.
 const KINDS_MAX: usize = 32;
 
-/// The workers that have been reported recently, and those that wait for it.
+/// Tracks which workers' hosts were recently written to the log, and which are still to be written.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// Hashes of the claims that were seen since `since`.
     seen: BTreeSet<u64>,
     since: Timestamp,
-    /// By tenant; `None` for workers that serve all tenants.
+    /// Workers still to be reported, by tenant. The key is `None` for workers that serve all tenants.
     waiting: BTreeMap<Option<TenantNo>, Vec<Arc<Asked>>>,
 }
 
@@ -55,7 +55,7 @@ impl Reports {
             let waiting = self.waiting.entry(scope).or_default();
             match waiting.len() < HOSTS.longest() {
                 true => waiting.push(Arc::clone(asked)),
-                // Its next request tries again.
+                // The list is full. The worker's next request tries again.
                 false => _ = self.seen.remove(&hasher.finish()),
             }
         }

@@ -16,12 +16,12 @@ use punctual_model::command::outcome::{GrantResult, Granted, Outcome, ReadyItem}
 use punctual_model::command::{Command, Envelope};
 use punctual_state::resident::Resident;
 
-/// Payload bytes of one answer at most; the HTTP body has a bound too.
+/// Maximum payload bytes in one response, because the HTTP body size is limited too.
 const ANSWER_BYTES: u64 = 6 * 1024 * 1024;
 
 impl ClaimServer {
-    /// Picks work for a claim and puts the grant into the lane. `changed`: the queue in which there is something new; a claim
-    /// of every queue has found nothing in the others. `glued`: into the entry of its reports.
+    /// Picks jobs for a claim and queues the grant command. `changed` names the queue with new work; a claim on all
+    /// queues then searches only that one. With `glued`, the grant shares a log entry with the claim's reports.
     pub(super) fn try_grant(
         &mut self,
         term: &mut Term,
@@ -112,7 +112,7 @@ impl ClaimServer {
         };
         let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
         let granting = self.granting.get(&claim.worker).copied().unwrap_or(0);
-        // What the claim itself reports as over is so before the grant: both are in one entry.
+        // Leases that this claim reports as ended free their slots, because the reports are applied before the grant.
         let is_live = |(execution, token): &&(ExecutionId, u64)| {
             resident
                 .leases_on(execution)
@@ -218,7 +218,7 @@ impl ClaimServer {
         self.fail_claim(id, why);
     }
 
-    /// Claims that repeated the request id of one that got nothing take its place.
+    /// After a claim got no leases, processes the deferred claims that repeated its request id.
     fn rerun_deferred(&mut self, term: &mut Term, claim: u64) {
         for new in self.deferred.remove(&claim).unwrap_or_default() {
             self.claim(term, new);

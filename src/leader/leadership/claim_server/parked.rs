@@ -1,11 +1,14 @@
-//! Free slots of concurrency keys: who may use one that its first in line does not.
+//! Finds parked executions that a waiting worker can run when their concurrency key has a free slot.
 //!
-//! Purpose: a slot that comes free goes to a worker that waits, at once. Apply gives it to the first execution that is parked
-//! at the key, but does not know whether any worker comes for that one. If none does, this looks for the first parked one
-//! that a waiting worker takes and no pause or brake holds, and offers it.
+//! The state machine offers a free slot to the key's first parked execution, without knowing whether any worker accepts
+//! it. If none does, this module offers the first ones that a waiting worker accepts and that no pause or circuit
+//! breaker blocks.
+//!
 //! Invariants:
-//! 1. What is offered here stays parked in the store until it is granted; apply grants it only while the key has a slot.
-//! 2. At most one search runs, and a key is not searched again within [`AGAIN`] unless a slot of it comes free.
+//! 1. An offered execution stays parked in the store until it is granted, which requires that its key still has a free
+//!    slot.
+//! 2. At most one search runs. A key is not searched again within [`SEARCH_INTERVAL`], unless one of its slots is
+//!    freed.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,14 +34,14 @@ use punctual_state::replica::Replica;
 use punctual_state::resident::Resident;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// How long a key is left alone after a search.
+/// Minimum interval between searches of the same key.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Executions that one search offers: the next slots need none.
+/// A search stops after finding this many executions. Finding several saves a search for each of the next free slots.
 const FOUND_MAX: usize = 64;
-/// Parked executions whose rows are read together.
+/// Number of parked executions whose rows are read in one batch.
 const CHUNK: usize = 256;
 
-/// What may hold a whole queue or kind for long. The end of each brings a review.
+/// Conditions that can block a whole queue or kind for a long time. When one ends, all keys are checked again.
 const LASTING: &[Gate] = &[
     Gate::QueuePause,
     Gate::QueueAccess,
@@ -49,20 +52,20 @@ const LASTING: &[Gate] = &[
 
 /// A concurrency key of a tenant.
 pub(super) type KeyName = (TenantNo, String);
-/// What waiting workers take, by queue.
+/// The filters of the waiting claims, by queue.
 type Takers = BTreeMap<QueueNo, Vec<Arc<Filter>>>;
 
-/// Keys that may have a free slot while work is parked at them, with the time from which on each may be searched.
+/// Concurrency keys that have parked work and may have a free slot, each with the earliest time for its next search.
 #[derive(Debug, Default)]
 pub(super) struct FreeSlots {
     keys: BTreeMap<KeyName, Instant>,
     searching: bool,
-    /// Something has changed since the last look.
+    /// Whether the keys or the waiting claims have changed since the last check.
     pub(super) changed: bool,
 }
 
 impl FreeSlots {
-    /// Every key at which something is parked.
+    /// Collects every key that has parked executions.
     pub(super) fn rebuild(resident: &Resident) -> Self {
         let now = Instant::now();
         let parked = resident.keys.iter().filter(|(_, state)| state.parked > 0);
@@ -73,14 +76,14 @@ impl FreeSlots {
         }
     }
 
-    /// Limits have changed, or effects were lost.
+    /// Rebuilds the list of keys after limits changed or effects were lost.
     pub(super) fn review(&mut self, resident: &Resident) {
         let searching = self.searching;
         *self = Self::rebuild(resident);
         self.searching = searching;
     }
 
-    /// A lease of a key has ended.
+    /// Schedules a search of the key after one of its leases has ended.
     pub(super) fn freed(&mut self, resident: &Resident, tenant: TenantNo, key: String) {
         let name = (tenant, key);
         if resident
@@ -126,7 +129,7 @@ impl ClaimServer {
             if of_tenant.is_empty() {
                 continue;
             }
-            // A grant under way may be about to take the slot, and its answer makes this look again.
+            // A grant in flight may be about to take the slot. Check again after its outcome.
             if *from > now || self.admission.is_granting(name.0) {
                 self.free_slots.changed = true;
                 continue;
@@ -170,7 +173,7 @@ impl ClaimServer {
         })
     }
 
-    /// A search has found these.
+    /// Adds the executions that a search found to the in-memory ready queues.
     pub(crate) fn take_parked(&mut self, term: &Term, found: Vec<ReadyItem>) {
         self.free_slots.searched();
         let replica = Arc::clone(&term.shared.replica);
@@ -182,7 +185,7 @@ impl ClaimServer {
     }
 }
 
-/// What workers take that wait in queues where the tenant has something parked.
+/// Returns the filters of the claims that wait on queues where the tenant has parked executions.
 fn takers_of(
     claims: &crate::claims::Claims,
     resident: &Resident,
@@ -209,7 +212,7 @@ fn takers_of(
     takers
 }
 
-/// The first executions parked at a key that somebody takes. Blocks on the disk.
+/// Returns the first executions parked at a key that a waiting worker accepts. Blocks on the disk.
 fn search(
     replica: &Replica,
     now: Timestamp,
@@ -243,7 +246,7 @@ fn search(
                 taken.push(execution);
             }
         }
-        // Apply waits while this is held, so not during the reading.
+        // This lock blocks the state machine, so take it only after reading the store.
         let resident = replica.resident();
         taken.retain(|row| gates::first(LASTING, &resident, now, Subject::of(row), 0).is_none());
         drop(resident);

@@ -14,9 +14,9 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
 use punctual_state::resident::Resident;
 
-/// Line pages being read at once, in jobs.
+/// Maximum number of background tasks that read ready queues at once.
 const PAGE_JOBS: usize = 4;
-/// Lines that one job reads.
+/// Maximum number of ready queues that one background task reads.
 const LINES_OF_JOB: usize = 16;
 
 impl ClaimServer {
@@ -61,7 +61,7 @@ impl ClaimServer {
         }
     }
 
-    /// A worker with a bound on slots may take more now: its queues are served again.
+    /// Marks a worker's queues to be served again, because one of its limited slots is now free.
     fn look_again_for(&mut self, resident: &Resident, worker: &WorkerId) {
         for id in self.claims.of_worker(worker) {
             let Some(waiter) = self
@@ -75,7 +75,7 @@ impl ClaimServer {
         }
     }
 
-    /// Starts reading the lines that waiters need.
+    /// Starts reading the ready queue pages that waiting claims need.
     pub(crate) fn read_lines(&mut self, term: &Term) {
         while self.page_jobs < PAGE_JOBS {
             let Some(queue) = self.to_prefetch.pop_first() else {
@@ -110,7 +110,8 @@ impl ClaimServer {
     pub(crate) fn take_line_pages(&mut self, term: &Term, reading: u64, pages: Vec<LinePage>) {
         self.page_jobs = self.page_jobs.saturating_sub(1);
         if reading != self.queue_generation {
-            // What became ready since it was read went to lines that are gone.
+            // The ready queues were rebuilt during the read, so the changes needed to bring these pages up to date are
+            // lost.
             return;
         }
         let replica = Arc::clone(&term.shared.replica);
@@ -151,7 +152,8 @@ impl ClaimServer {
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
     }
 
-    /// On several threads the state may be ahead of the effects that were taken.
+    /// Checks the leader's lease counts. Skipped on a multi-threaded runtime, where the state may be ahead of the
+    /// handled effects.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn check_leased(&self, term: &Term) {
         use tokio::runtime::{Handle, RuntimeFlavor};

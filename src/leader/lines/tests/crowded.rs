@@ -1,4 +1,4 @@
-//! Lines with more classes than memory has room for.
+//! Tests ready queues that have more job classes than fit in memory.
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn behind_too_many_classes_a_worker_reads_the_line_once() {
     assert_eq!(sought(&mut line, &stored, &last), (Some(hosts + 2), 1));
 }
 
-/// Nobody asks a line of which nothing may go.
+/// A fully blocked queue is offered to no worker, so it must read on by itself.
 #[test]
 fn a_paused_kind_of_too_many_classes_is_passed_by() {
     let (mut line, mut stored) = crowded(small(10, 4, Line::empty()), 1_000);
@@ -130,7 +130,8 @@ fn work_that_is_kept_for_others_is_passed_by_once() {
     );
 }
 
-/// Three kinds for six hosts, and a key whose limit is told to every second item.
+/// Builds job `n` from three kinds and six hosts. Every fifth job has a concurrency key, and half of those are marked
+/// as limited.
 fn mixed(n: u64) -> Offer {
     let value = LineValue {
         concurrency_key: n.is_multiple_of(5).then(|| "k".to_owned()),
@@ -143,11 +144,11 @@ fn mixed(n: u64) -> Offer {
     }
 }
 
-/// The line and the store of a random history, with the kinds that are paused.
+/// The state of a property test: the in-memory queue, the stored queue and the paused kinds.
 struct World(Line, Stored, BTreeSet<Kind>);
 
 impl World {
-    /// Grants as admission does.
+    /// Grants one job in the same way as `Admission`. Returns whether there was one.
     fn ask(&mut self, filter: &Filter) -> bool {
         let Self(line, stored, paused) = self;
         while let Some((place, value)) = line.find(filter, Timestamp::EPOCH) {
@@ -195,7 +196,7 @@ impl World {
 }
 
 proptest! {
-    /// After any history, a worker that waits gets all that it may have, and then reading ends.
+    /// After any sequence of operations, a waiting worker gets every job that it may run, and reading then stops.
     #[test]
     fn nothing_waits_behind_classes_that_cannot_go(
         ops in proptest::collection::vec(op(), 1..300),
