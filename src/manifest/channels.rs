@@ -1,6 +1,4 @@
-//! Channels in manifests: the kind `Channel`, and the field `notify` of a `Tenant` or `Queue`.
-//!
-//! Callers: `manifest` for canonical forms, `native` for what is there and for the commands that change it.
+//! Handles notification settings in manifests: the kind `Channel`, and the field `notify` of a `Tenant` or `Queue`.
 
 use serde_json::Value;
 
@@ -82,13 +80,13 @@ pub fn join(mut spec: Value, settings: Option<&Notify>) -> Result<Value, Error> 
     Ok(spec)
 }
 
-/// The settings that the tenant or queue of this name has now.
+/// Returns the current notification settings of the named tenant or queue.
 pub fn present<'a>(state: &'a Resident, name: &ResourceName) -> Option<&'a Notify> {
     state.subscription(&subscriber(name)?)
 }
 
-/// The `spec` after a change without `notify`, and the command that sets `notify`. An object that neither has nor gets such
-/// settings needs no command, so the cluster's feature level does not matter for it.
+/// Splits a change into the new `spec` without `notify`, and the command that sets `notify`. There is no command if the
+/// object has no notification settings before or after the change, so such a change works at any feature level.
 pub fn wanted(
     state: &Resident,
     change: &PlannedChange,

@@ -1,6 +1,4 @@
-//! Cron expressions that pg_cron and cron cannot parse, or accept and then never run.
-//!
-//! Callers: `foreign` rejects them in plans; `health` reports jobs that already have one.
+//! Detects cron expressions that pg_cron and cron cannot parse, or that they accept but never run.
 
 use serde_json::Value;
 
@@ -27,7 +25,7 @@ fn number(value: &str) -> Option<usize> {
     named.or_else(|| value.parse().ok())
 }
 
-/// Each item of each field, as its range and its step.
+/// Returns the range and step of each comma-separated item in a cron expression.
 fn items(cron: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     let all = cron.split_whitespace().flat_map(|field| field.split(','));
     all.map(|item| match item.split_once('/') {
@@ -41,7 +39,7 @@ fn ends(range: &str) -> Option<(usize, usize)> {
     number(from).zip(number(to))
 }
 
-/// Whether Vixie cron can parse it: five fields or an alias.
+/// Whether Vixie cron can parse the expression, which must have five fields or be an alias.
 pub(super) fn is_classic(cron: &str) -> bool {
     let is_item = |(range, step): (&str, Option<&str>)| {
         range == "*" || ends(range).is_some() || (step.is_none() && number(range).is_some())

@@ -1,4 +1,4 @@
-//! Schedules at providers, in manifests and plans: their canonical form, and what a provider cannot do.
+//! Validates the manifests of schedules that run at external providers, and converts them to canonical form.
 
 use serde_json::{Map, Value};
 
@@ -14,10 +14,10 @@ use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits, v1};
 
 const HERE: &str = "or remove the field provider to run it on this scheduler instead";
-/// PostgreSQL cuts longer names without a word.
+/// PostgreSQL silently truncates longer names.
 const PG_NAME_BYTES: usize = 63;
 
-/// `None`: it is no object.
+/// Returns the canonical JSON of an external job's `spec`, or `None` if it is not an object.
 pub fn canonical(spec: &Value) -> Option<String> {
     let mut members = spec.as_object()?.clone();
     members.retain(|name, member| {
@@ -30,7 +30,7 @@ const fn is_plain(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-')
 }
 
-/// `None` for this scheduler's own objects.
+/// Validates a manifest's options for an external provider. Returns `None` for Punctual's own objects.
 pub fn options(
     issues: &mut Issues,
     at: &At<'_>,
@@ -90,7 +90,7 @@ pub fn options(
     })
 }
 
-/// Refuses what a provider of this type would reject, or accept and get wrong.
+/// Rejects a job that a provider of this type would not accept, or would run incorrectly.
 pub fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Result<(), Error> {
     let (required, optional): (&[&str], _) = match kind {
         ProviderType::PgCron => (&["cron", "sql"], None),
@@ -174,10 +174,11 @@ fn check_job_name(issues: &mut Issues, kind: ProviderType, desired: &DesiredStat
 }
 
 impl Checker {
-    /// When a job at a provider fires; `None`: its `spec` has no `cron`. `zone` is the provider's.
+    /// Compiles the rule of an external job, or returns `None` if its `spec` has no `cron`. `zone` is the provider's
+    /// time zone.
     ///
     /// # Errors
-    /// `invalid_request`, with places inside `spec`.
+    /// `invalid_request`, with JSON pointers relative to `spec`.
     pub fn job_rule(&self, spec: &str, zone: Option<&str>) -> Result<Option<Compiled>, Error> {
         let spec: Value = serde_json::from_str(spec).unwrap_or_default();
         let time_zone = spec["time_zone"].as_str().or(zone).map(str::to_owned);
@@ -190,10 +191,10 @@ impl Checker {
             .transpose()
     }
 
-    /// Checks a job that a provider has, as a plan would check its manifest.
+    /// Validates a job that exists at a provider, in the same way as a plan would validate its manifest.
     ///
     /// # Errors
-    /// `invalid_request`, with places inside `spec`.
+    /// `invalid_request`, with JSON pointers relative to `spec`.
     pub fn job_at(&self, kind: ProviderType, job: &v1::ProviderJob) -> Result<(), Error> {
         let desired = DesiredState {
             spec: self.job(&job.spec.parse().unwrap_or_default())?,

@@ -1,7 +1,7 @@
-//! Gives a schedule's manifest the defaults of its queue.
+//! Applies a queue's defaults to the manifests of its schedules.
 //!
-//! Callers: `planning`; `punctual export` for the way back. Invariant: they are filled in before the plan is frozen, so its
-//! diff shows them, policies judge them, and its hash covers them.
+//! Invariant: the defaults are filled in before the plan is frozen, so its diff shows them, policies check them, and
+//! its hash covers them.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use punctual_wire::{Json, Manifest};
 /// The `defaults` of queues, by their names.
 pub type Defaults = BTreeMap<String, Value>;
 
-/// The fields that `spec` leaves to its queue, with their values there.
+/// Returns the queue's defaults for the fields that `spec` omits.
 fn left_out<'a>(spec: &Value, queues: &'a Defaults) -> Vec<(&'a String, &'a Value)> {
     let defaults = queues.get(spec["queue"].as_str().unwrap_or("default"));
     let fields = defaults.and_then(Value::as_object).into_iter().flatten();
@@ -26,7 +26,8 @@ fn left_out<'a>(spec: &Value, queues: &'a Defaults) -> Vec<(&'a String, &'a Valu
         .collect()
 }
 
-/// A queue with a manifest counts as that says, any other as it is. `all` is what [`Checker::all`] made of `manifests`.
+/// Fills in each schedule's queue defaults. They come from the queue's manifest if there is one, otherwise from the
+/// stored queue. `all` is the result of [`ManifestChecker::check_all`] for `manifests`.
 pub fn fill(
     mut all: BTreeMap<ResourceName, (usize, DesiredState)>,
     manifests: &[Manifest],
@@ -68,7 +69,8 @@ pub fn fill(
     Ok(all)
 }
 
-/// Spells out the built-in defaults of a canonical manifest where its queue has others, so that it keeps its meaning.
+/// Writes the built-in defaults explicitly into a canonical manifest wherever its queue has its own defaults.
+/// Otherwise, applying an exported manifest would change the schedule.
 pub fn spell_out(manifest: &mut Manifest, queues: &Defaults) {
     let mut spec: Value = manifest.spec.parse().unwrap_or_default();
     let is_native = manifest

@@ -1,9 +1,9 @@
-//! Checks the manifests of the control plane, and gives each its canonical form. It needs no running server.
+//! Validates the manifests of the control plane, and converts each to its canonical form. It needs no running server:
+//! the server checks every plan with [`ManifestChecker`], and the CLI checks files with it offline.
 //!
-//! The server checks every plan with [`Checker`], and the CLI checks files with it offline.
 //! Invariants:
-//! 1. A `spec` is checked by the same converter as the object's own `PUT`.
-//! 2. Manifests that mean the same have one canonical form, which does not depend on the time.
+//! 1. A `spec` is validated by the same converter as the object's own `PUT` request.
+//! 2. Equivalent manifests have the same canonical form, which does not depend on the current time.
 
 pub mod channels;
 pub mod expressions;
@@ -36,7 +36,7 @@ use punctual_validate::issues::{At, Issues};
 use punctual_validate::problem::{Error, unwritable};
 use punctual_wire::{self as wire, FieldError, limits};
 
-/// Fields of answers that are no part of a definition.
+/// Response fields that are not part of an object's definition.
 pub const SET_BY_SERVER: [&str; 5] = ["status", "revision", "generation", "incarnation", "view"];
 
 pub fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
@@ -47,7 +47,7 @@ pub fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
     }])
 }
 
-/// Notes what is wrong inside the field at `pointer`.
+/// Adds the field errors of `error` to `issues`, prefixing their paths with `pointer`.
 pub fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
     if error.errors.is_empty() {
         issues.add_at(pointer.to_owned(), error.code.as_str(), error.detail);
@@ -61,7 +61,7 @@ pub fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
     }
 }
 
-/// Collections, classes, regions and policies are named as queues are.
+/// Validates the name of a collection, class, region or policy. These follow the rules for queue names.
 pub fn check_name(issues: &mut Issues, at: &At<'_>, text: &str) -> bool {
     punctual_validate::convert::queue_name(issues, at, text).is_some()
 }
@@ -111,15 +111,15 @@ pub struct Checker {
     pub now: Timestamp,
     /// Feature level of the cluster.
     pub level: u16,
-    /// A schedule of which nothing is said.
+    /// The JSON of a schedule in which every field has its default value.
     defaults: Value,
-    /// Stands for every calendar and excludes nothing: the real one may come with the same plan, or change later.
+    /// An empty placeholder for every calendar, because the real one may be created by the same plan, or change later.
     calendar: Option<Arc<CalendarDays>>,
 }
 
 impl Checker {
     /// # Errors
-    /// None, unless the converters refuse the plainest schedule.
+    /// Fails only if the converters reject a minimal schedule, which would be a bug.
     pub fn new(zones: ZoneData, now: Timestamp) -> Result<Self, Error> {
         let mut checker = Self {
             zones,
@@ -140,10 +140,10 @@ impl Checker {
         Ok(checker)
     }
 
-    /// Each by its name, with its place in the list.
+    /// Validates all manifests. Returns the index in the list and the desired state of each, by resource name.
     ///
     /// # Errors
-    /// `invalid_request`, with places such as `/manifests/3/spec/rule/cron`.
+    /// `invalid_request`, with JSON pointers such as `/manifests/3/spec/rule/cron`.
     pub fn all(
         &self,
         manifests: &[wire::Manifest],
@@ -162,7 +162,7 @@ impl Checker {
                 );
             }
         }
-        // Those of other providers are checked by the plan.
+        // Jobs whose provider has no manifest in this list are checked later, during planning.
         for (index, state) in all.values().filter(|(_, state)| state.foreign.is_some()) {
             if let Some((_, provider)) =
                 all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))
@@ -244,10 +244,10 @@ impl Checker {
         Some((name, state))
     }
 
-    /// JSON with sorted members and without defaults.
+    /// Returns the canonical form of `spec`: JSON with sorted fields and without default values.
     ///
     /// # Errors
-    /// `invalid_request`, with places inside `spec`.
+    /// `invalid_request`, with JSON pointers relative to `spec`.
     pub fn canonical(&self, name: &ResourceName, spec: &Value) -> Result<String, Error> {
         let is_policy = name.kind == ResourceKind::Policy;
         if let Some(field) = SET_BY_SERVER
@@ -325,11 +325,11 @@ impl Checker {
         shown
             .kind
             .take_if(|kind| kind == id.as_str() || shown.http.is_some());
-        // Its default is the time of the write.
+        // The anchor defaults to the time of the write, so keep it only if the manifest sets it.
         shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
         let mut short = value(&shown)?;
         strip(&mut short, &self.defaults);
-        // Some defaults depend on other fields.
+        // Some defaults depend on other fields, so check that the shortened form still means the same.
         let short_text = short.to_string();
         match short_text == text
             || self
@@ -341,10 +341,10 @@ impl Checker {
         }
     }
 
-    /// A schedule's `spec`, with its rule ready to be asked.
+    /// Validates a schedule's `spec` and compiles its rule.
     ///
     /// # Errors
-    /// As [`Checker::canonical`].
+    /// As [`ManifestChecker::canonical`].
     pub fn definition(&self, name: &ResourceName, spec: &str) -> Result<Definition, Error> {
         let (tenant, id) = schedule_id(name)?;
         let context = RuleContext {

@@ -1,4 +1,4 @@
-//! Policies towards the model, and their evaluation with zone data.
+//! Converts policies to the model, and evaluates them using time zone data.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ fn waves(issues: &mut Issues, at: &At<'_>, wire: &wire::PolicyWaves) -> Waves {
     }
 }
 
-/// An empty list is refused: it would read as "nothing", and mean "everything".
+/// Validates the length of an optional list. An empty list is rejected, because it looks like "nothing" but would match
+/// everything.
 fn list<T>(issues: &mut Issues, at: &At<'_>, items: Option<Vec<T>>) -> Vec<T> {
     items
         .inspect(|items| issues.length(at, items.len(), &limits::POLICY_ITEMS))
@@ -59,7 +60,7 @@ pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>
     texts
 }
 
-/// Without its number and its text.
+/// Validates a policy and converts it to the model. The version number and the `spec` text are left unset.
 pub fn version(
     at: &At<'_>,
     name: &str,
@@ -190,7 +191,7 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
     }
     let names: std::collections::BTreeSet<_> = group.iter().collect();
     if (1..count as usize).contains(&names.len()) && !group.iter().any(|name| name.contains('*')) {
-        // Nor could the policy ever be changed.
+        // Such a policy would also block every change to itself.
         issues.add(
             &at.key("count"),
             "invalid",
@@ -224,7 +225,7 @@ pub(super) fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compil
 
 struct Clockwork<'a> {
     checker: &'a Checker,
-    /// By rule: many schedules have the same, and several policies may ask.
+    /// Cache of each rule's shortest interval. Many schedules share a rule, and several policies may need the value.
     intervals: BTreeMap<String, Option<Millis>>,
 }
 
@@ -274,7 +275,7 @@ impl Times for Clockwork<'_> {
         after: Timestamp,
     ) -> Result<Option<Timestamp>, String> {
         let rule = openings(window, &self.checker.zones).map_err(|_| "a window cannot be read")?;
-        // Windows go by calendar time, evaluations by log time.
+        // Change windows use calendar time, but policy evaluations use log time.
         let offset = self.checker.now.millis() - self.checker.now.shown().millis();
         Ok(rule
             .next(after.shifted(-offset))
@@ -283,7 +284,8 @@ impl Times for Clockwork<'_> {
 }
 
 impl Checker {
-    /// The `recent` changes count only towards the blast radius.
+    /// Evaluates the policies for `changes`. The `recent` changes count only towards the limits on the number of
+    /// changes.
     pub fn judge(
         &self,
         state: &ControlState,

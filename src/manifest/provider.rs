@@ -1,4 +1,5 @@
-//! Manifests of providers. A provider is its settings and three ordinary objects: a queue, its brake, and a schedule of scans.
+//! Validates and converts the manifests of providers. A provider consists of its settings and three ordinary objects: a
+//! queue, the queue's circuit breaker, and a schedule for scans.
 
 use serde_json::Value;
 
@@ -139,7 +140,7 @@ pub fn converted(
 }
 
 impl Checker {
-    /// The checked `spec`, and its defaults.
+    /// Validates a provider's `spec`. Returns it together with the default settings.
     pub fn provider(&self, name: &str, text: &str) -> Result<(Value, Value), Error> {
         if name == NATIVE {
             return Err(wrong(

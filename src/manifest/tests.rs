@@ -1,4 +1,4 @@
-//! Stored values that are no longer valid survive an edit of a schedule.
+//! Tests that a schedule can still be edited if it has stored values that are no longer valid.
 
 use crate::Checker;
 use punctual_base::time::Timestamp;
