@@ -1,8 +1,8 @@
-//! API tokens: who may call, and what.
+//! Defines API tokens and their permissions. Every node keeps all tokens in memory.
 //!
-//! Callers: `state`, `api`. Held whole in memory on every node. Invariants:
-//! 1. Of a secret only its SHA-256 is ever stored, logged or sent between nodes.
-//! 2. A token that was minted by another ends with it, and with its expiry at the latest.
+//! Invariants:
+//! 1. Only the SHA-256 hash of a secret is ever stored, logged or sent between nodes.
+//! 2. A derived token is revoked with its parent, and expires no later than its parent.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,54 +13,52 @@ pub use punctual_base::vocabulary::Role;
 /// SHA-256 of a secret.
 pub type SecretHash = [u8; 32];
 
-/// What a token is known by.
+/// A hashed secret that authenticates a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSecret {
-    /// Of the whole text that callers send.
+    /// Hash of the complete secret that clients send.
     pub hash: SecretHash,
-    /// Log time from which on it is not known any more; `None`: as long as the token.
+    /// Log time at which the secret stops being valid; `None`: valid as long as the token.
     pub until: Option<Timestamp>,
 }
 
-/// What a person defines.
+/// The user-defined settings of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpec {
-    /// The present secret first; one more while it is changed.
+    /// The current secret, followed by the previous one during a rotation.
     pub secrets: Vec<TokenSecret>,
-    /// What it is for.
     pub roles: Vec<Role>,
-    /// Tenants that it reaches, by name, or by prefix with `*` at the end; `None`: all.
+    /// Tenants that the token may access, by name or by a prefix ending in `*`; `None`: all.
     pub tenants: Option<Vec<String>>,
-    /// Queues that it reaches, in the same way.
+    /// Queues that the token may access, in the same format as `tenants`.
     pub queues: Option<Vec<String>>,
-    /// Whether it may read payloads, results, progress and errors.
+    /// Whether the token may read payloads, results, progress and errors.
     pub sees_payloads: bool,
-    /// The token that minted it, and ends it.
+    /// The token from which this one was derived. Revoking the parent revokes this token too.
     pub parent: Option<TokenId>,
-    /// Log time of its end; `None`: when it is revoked.
+    /// Log time at which the token expires; `None`: valid until revoked.
     pub expires_at: Option<Timestamp>,
-    /// Collections in which a token with `tenants` may use the control plane, by name or prefix; empty: none.
+    /// Manifest collections in which a tenant-scoped token may use the control plane, by name or prefix; empty: none.
     pub collections: Vec<String>,
-    /// External providers that it may use in those collections, in the same format.
+    /// External providers that the token may use in its `collections`, by name or prefix.
     pub providers: Vec<String>,
 }
 
-/// A token's row.
+/// A stored API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub id: TokenId,
-    /// What a person defined.
     pub spec: TokenSpec,
     /// Log time of creation.
     pub created_at: Timestamp,
-    /// About when it was used last.
+    /// Approximate time of the token's last use.
     pub last_used_at: Option<Timestamp>,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
 }
 
 impl Token {
-    /// Whether it still holds at `now`.
+    /// Whether the token has not yet expired at `now`.
     #[must_use]
     pub fn holds(&self, now: Timestamp) -> bool {
         self.spec.expires_at.is_none_or(|end| now < end)

@@ -1,6 +1,6 @@
-//! Dependencies: an execution that runs after others have ended.
+//! Defines dependencies, which make an execution wait until other executions have ended.
 //!
-//! Callers: `state::dependencies` keeps the record, `api` shows it. Invariant: a verdict other than [`Verdict::Waits`] is final.
+//! Invariant: any status other than [`DependencyStatus::Pending`] is final.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,41 +8,41 @@ use crate::execution::ExecutionState;
 use punctual_base::ids::ExecutionId;
 pub use punctual_base::vocabulary::{Otherwise, RunIf};
 
-/// What a submission asks for.
+/// The dependencies that a submission requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct After {
-    /// Of the same tenant. They exist before it does, so there is no cycle.
+    /// The executions to wait for, all in the same tenant. They must already exist, so cycles are impossible.
     pub executions: Vec<ExecutionId>,
-    /// How they must end.
+    /// How the dependencies must end for the execution to run.
     pub run_if: RunIf,
-    /// How it ends if they do not.
+    /// What happens to the execution if `run_if` is not met.
     pub otherwise: Otherwise,
 }
 
-/// What an execution knows of those that it waits for; it outlives their history.
+/// The progress of an execution's dependencies. It stays available after their history has expired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaited {
-    /// What was asked for.
+    /// The dependencies as submitted.
     pub after: After,
-    /// Those that have not ended, or had not when the verdict fell.
+    /// Dependencies that have not ended. The list stops changing once the status is final.
     pub open: Vec<ExecutionId>,
-    /// The first one that did not succeed; under [`RunIf::Failed`] the first one that failed.
+    /// The first dependency that did not succeed; under [`RunIf::Failed`], the first that failed.
     pub exception: Option<ExecutionId>,
 }
 
-/// Whether it may run.
+/// Whether an execution's dependencies allow it to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Not known yet.
+    /// Some dependencies have not ended, so the result is not known yet.
     Waits,
-    /// It may.
+    /// The execution may run.
     Met,
-    /// It never will.
+    /// The execution will never run.
     Unmet,
 }
 
 impl Awaited {
-    /// Before any has ended.
+    /// Creates the initial state, in which no dependency has ended.
     #[must_use]
     pub fn new(after: After) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Awaited {
         }
     }
 
-    /// Takes in the end of one, unless the verdict has fallen.
+    /// Records that the dependency `id` has ended, unless the status is already final.
     pub fn note(&mut self, id: &ExecutionId, end: ExecutionState) {
         if !self.waits_for(id) {
             return;
@@ -67,13 +67,13 @@ impl Awaited {
         }
     }
 
-    /// Whether the end of `id` still matters.
+    /// Whether the execution is still waiting for the dependency `id`.
     #[must_use]
     pub fn waits_for(&self, id: &ExecutionId) -> bool {
         self.verdict() == Verdict::Waits && self.open.contains(id)
     }
 
-    /// By the ends so far.
+    /// The status that follows from the dependencies that have ended so far.
     #[must_use]
     pub const fn verdict(&self) -> Verdict {
         match (self.after.run_if, &self.exception) {
@@ -84,7 +84,7 @@ impl Awaited {
         }
     }
 
-    /// One that keeps it from running; `None`: it may run.
+    /// A dependency that prevents the execution from running; `None` if it may run.
     #[must_use]
     pub fn blocker(&self) -> Option<&ExecutionId> {
         match self.verdict() {

@@ -1,8 +1,9 @@
-//! What rules are read by beside their own text: named calendars and zone data.
+//! Defines the replicated data that rules depend on: named calendars and time zone data. The state machine stores it
+//! and only compares its revisions; the leader and the API compile rules with it.
 //!
-//! Callers: `state` keeps it, and only compares its revisions; `leader` and `api` compile rules with it.
-//! Invariant: a schedule is planned with the versions that held at its *basis*, a revision in its status. Only a command
-//! that brings a new plan moves the basis, so a change here takes nothing away from under a plan.
+//! Invariant: a schedule is planned with the versions that were current at its *basis*, a revision stored in its
+//! status. Only a command that also carries a new plan changes the basis, so changing this data never invalidates an
+//! existing plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,26 +26,27 @@ pub struct Calendar {
 /// One definition of a calendar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarVersion {
-    /// From 1.
+    /// Version number of the definition, starting at 1.
     pub generation: u64,
     pub revision: Revision,
-    /// Log time of the change: it holds for later nominal times.
+    /// Log time of the change. This version applies to later scheduled times.
     pub since: Timestamp,
     pub spec: Arc<CalendarSpec>,
 }
 
-/// How often schedules name a calendar. A row of its own, so that a new schedule does not rewrite the dates.
+/// Counts the schedules' references to a calendar. It is a separate row, so creating a schedule does not rewrite the
+/// calendar's dates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarUse {
     pub schedules: u64,
 }
 
-/// Zone data that was activated.
+/// The cluster's active and previous time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zones {
-    /// `None`: the release in the binary.
+    /// The active release; `None`: the release built into the binary.
     pub active: Option<ZonesVersion>,
-    /// The one before it, for schedules that are not replanned yet.
+    /// The previous release, for schedules that are not replanned yet.
     pub former: Option<ZonesVersion>,
 }
 
@@ -52,7 +54,7 @@ pub struct Zones {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZonesVersion {
     pub revision: Revision,
-    /// Log time of the change: it holds for later nominal times.
+    /// Log time of the change. This version applies to later scheduled times.
     pub since: Timestamp,
     pub release: Arc<ZoneRelease>,
 }
@@ -60,7 +62,7 @@ pub struct ZonesVersion {
 /// All calendars and the zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Almanac {
-    /// No tenant has an empty map.
+    /// Calendars by tenant and name. A tenant without calendars has no entry.
     pub calendars: BTreeMap<TenantNo, BTreeMap<CalendarId, Arc<Calendar>>>,
     pub zones: Zones,
 }
@@ -89,7 +91,7 @@ impl Almanac {
         row.map_or(&[], |row| &row.versions)
     }
 
-    /// The basis of a plan for `rule` that is made now.
+    /// The latest revision of the calendars and time zone data that `rule` uses. A new plan records this as its basis.
     #[must_use]
     pub fn basis(&self, tenant: TenantNo, rule: &RuleSpec) -> Revision {
         self.changes(tenant, rule)
@@ -98,7 +100,7 @@ impl Almanac {
             .unwrap_or_default()
     }
 
-    /// When a plan with `basis` became out of date; `None`: it has not.
+    /// The time of the first change after revision `basis` to the data that `rule` uses; `None` if nothing has changed.
     #[must_use]
     pub fn outdated_at(
         &self,

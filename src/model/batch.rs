@@ -1,8 +1,9 @@
-//! Batches: durable groups of executions with counters, and follow-ups that are submitted when a group ends.
+//! Defines batches: durable groups of executions with counters, and follow-up jobs that are submitted when the group
+//! ends.
 //!
 //! A run on every host is a batch with one member per host. [`crate::chain`] groups the runs of a schedule's parents.
-//! Callers: `state::batches` keeps the rows, `api` shows them. Invariant: [`JobBatch::counts`] equals a count of the
-//! batch's [`Member`] rows, until the batch is being removed.
+//!
+//! Invariant: [`JobBatch::counts`] matches the batch's [`Member`] rows, until removal of the batch begins.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,23 +22,24 @@ use punctual_base::time::{Millis, Timestamp};
 /// A batch's generated id. A run on every host and its batch have the same id.
 pub type BatchId = ExecutionId;
 
-/// How long a batch accepts members if its creator does not say.
+/// Default time for which an unsealed batch accepts members.
 pub const EXPIRES_AFTER: Millis = Millis::days(1);
 /// How long a batch is kept after it has ended.
 pub const KEEP: Millis = Millis(limits::BATCH_KEEP_MS.max);
-/// Members that one step visits.
+/// Maximum number of members that one step of a batch task processes.
 pub const STEP_MEMBERS: usize = 200;
 
-/// An execution's part in batches and chains.
+/// An execution's links to batches and schedule chains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Links {
-    /// The batch that it was added to.
+    /// The batch that the execution belongs to.
     pub member: Option<Membership>,
-    /// It stands for a run on every host. No worker gets it: it waits for its batch, and ends with it.
+    /// Set on the placeholder execution of a run on every host. No worker claims a placeholder: it ends when its batch
+    /// ends.
     pub each: Option<EachHost>,
-    /// The batch whose follow-up it is.
+    /// For a follow-up job, the batch that submitted it.
     pub after_batch: Option<BatchId>,
-    /// The runs of its schedule's parents that it follows.
+    /// For a chained schedule's execution, the parent runs that it follows.
     pub parents: Vec<ParentRun>,
     /// The manually triggered execution that started its chain.
     pub started_by: Option<ExecutionId>,
@@ -68,23 +70,24 @@ pub struct Membership {
     pub is_host: bool,
 }
 
-/// One unit of a batch's work. A replay takes the place of the execution that failed.
+/// One member of a batch. When a failed member is replayed, the replay replaces its execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its host, or else its position in the batch as ten digits, from 0.
+    /// The host name in a run on every host; otherwise the member's zero-based position, as ten digits.
     pub name: String,
-    /// Its latest execution; `None` for a host whose turn has not come.
+    /// The member's latest execution; `None` for a host that has not been started yet.
     pub execution: Option<ExecutionId>,
-    /// How it ended. For a host, `Expired` means missed, and `Cancelled` without an execution means not run.
+    /// The member's final state. For a host, `Expired` means missed, and `Cancelled` without an execution means not
+    /// run.
     pub end: Option<ExecutionState>,
 }
 
-/// The members of a group, by state.
+/// The number of a batch's members in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Hosts whose turn has not come.
+    /// Hosts that have not been started yet.
     pub pending: u64,
-    /// With an execution that has not ended.
+    /// Members whose execution has not ended.
     pub open: u64,
     pub succeeded: u64,
     pub dead_lettered: u64,
@@ -128,11 +131,11 @@ impl Counts {
 /// Whether a batch accepts members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intake {
-    /// From anybody.
+    /// The batch accepts new members from any client.
     Open,
-    /// Only from its own open members.
+    /// The batch accepts only members that are submitted by its own open members.
     Sealed,
-    /// It was not sealed in time. It accepts no members, and cannot succeed.
+    /// The batch was not sealed in time. It accepts no members, and cannot succeed.
     Expired,
 }
 
@@ -154,7 +157,7 @@ pub enum BatchState {
 }
 
 impl BatchState {
-    /// The word in responses.
+    /// The state's name in API responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -197,18 +200,18 @@ pub enum BatchTask {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowUp {
     pub run_if: RunIf,
-    /// Created if it does not exist.
+    /// The job's queue, which is created if it does not exist.
     pub queue: QueueId,
     pub template: JobTemplate,
 }
 
-/// The follow-ups of a batch. They have their own row, because every member's end rewrites the batch's.
+/// The follow-up jobs of a batch. They have their own row, because the batch's row is rewritten whenever a member ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowUps {
     pub items: Vec<FollowUp>,
 }
 
-/// A batch's row.
+/// A stored batch of executions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobBatch {
     pub tenant: TenantNo,
@@ -216,41 +219,41 @@ pub struct JobBatch {
     /// The default queue of its members, which also decides which tokens can access it. It need not exist.
     pub queue: QueueId,
     pub description: String,
-    /// Log time.
+    /// Log time of creation.
     pub created_at: Timestamp,
-    /// Log time at which it expires unless it is sealed.
+    /// Log time at which the batch expires unless it is sealed.
     pub expires_at: Timestamp,
     pub intake: Intake,
-    /// Set once it is cancelled.
+    /// Set once the batch is cancelled.
     pub cancel: Option<CancelMode>,
     pub counts: Counts,
     /// For each of its [`FollowUps`], the condition, and the execution once it is submitted.
     pub follow_ups: Vec<(RunIf, Option<ExecutionId>)>,
     /// For a run on every host, its occurrence and settings.
     pub hosts: Option<(OccurrenceRef, EachHost)>,
-    /// Log time of its end. A retry clears it.
+    /// Log time at which the batch ended. A retry clears this field.
     pub ended_at: Option<Timestamp>,
     /// The task in progress, and the name of the last member that it has handled.
     pub task: Option<(BatchTask, Option<String>)>,
     /// Why the last step could not create an execution, and the log time of the next try.
     pub blocked: Option<(Refusal, Timestamp)>,
-    /// Its entry in the due index, at [`JobBatch::next_step`].
+    /// The batch's entry in the due index, at [`JobBatch::next_step`].
     pub due_key: Option<DueKey>,
     pub labels: Labels,
-    /// Log time at which it became `blocked`. While this is set, it is in the index of blocked batches.
+    /// Log time at which the batch became `blocked`. While this is set, the batch is in the index of blocked batches.
     pub blocked_since: Option<Timestamp>,
-    /// Log time until which it outlives [`KEEP`], because a replay of its run needs to know which hosts succeeded.
+    /// Extends the batch's retention beyond [`KEEP`] to this log time, because a replay needs to know which hosts
+    /// succeeded.
     pub kept_until: Option<Timestamp>,
 }
 
 impl JobBatch {
-    /// Log time at which it may be removed; `None` until it has ended.
+    /// Log time at which the batch may be removed; `None` until it has ended.
     #[must_use]
     pub fn removal_at(&self) -> Option<Timestamp> {
         Some(self.ended_at?.plus(KEEP)).max(self.kept_until)
     }
 
-    /// Its state now.
     #[must_use]
     pub fn state(&self) -> BatchState {
         match self.ended_at {
@@ -260,7 +263,7 @@ impl JobBatch {
         }
     }
 
-    /// The state in which it ends if its counts stay as they are.
+    /// The state in which the batch would end with its current counts.
     #[must_use]
     pub fn outcome(&self) -> BatchState {
         let has_no_host = self.hosts.is_some() && self.counts.total() == 0;
@@ -272,7 +275,7 @@ impl JobBatch {
         }
     }
 
-    /// Whether it has `task` in progress.
+    /// Whether `task` is in progress.
     #[must_use]
     pub fn is_at(&self, task: BatchTask) -> bool {
         self.task.as_ref().is_some_and(|(own, _)| *own == task)
@@ -285,14 +288,14 @@ impl JobBatch {
         limit.is_some_and(|limit| self.counts.dead_lettered >= u64::from(limit))
     }
 
-    /// Whether as many hosts are running as may.
+    /// Whether the number of running hosts has reached `max_parallel`.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let limit = self.hosts.as_ref().and_then(|(_, each)| each.max_parallel);
         limit.is_some_and(|limit| self.counts.open >= u64::from(limit))
     }
 
-    /// When it needs its next step, which may be in the past; `None`: it waits for a member to end.
+    /// When the batch's next step is due, which may be in the past; `None` while it waits for a member to end.
     #[must_use]
     pub fn next_step(&self) -> Option<Timestamp> {
         if let Some((_, at)) = self.blocked {
@@ -315,7 +318,7 @@ pub struct CreateBatch {
     pub queue: QueueId,
     pub description: String,
     pub labels: Labels,
-    /// It expires unless it is sealed within this time.
+    /// The batch expires unless it is sealed within this time.
     pub expires_after: Millis,
     pub follow_ups: Vec<FollowUp>,
 }
@@ -324,18 +327,18 @@ pub struct CreateBatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddToBatch {
     pub batch: BatchId,
-    /// The member whose job submits it. A sealed batch accepts it only while that member is open.
+    /// The member that submits the new execution. A sealed batch accepts the execution only while that member is open.
     pub by: Option<ExecutionId>,
 }
 
-/// What to do with a batch.
+/// An action that a user can request for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchAction {
-    /// Lets it end when its members have ended.
+    /// Closes the batch to outside submissions, so that it ends when its members have ended.
     Seal,
-    /// Cancels its members, leased ones in this mode. It submits no further follow-up.
+    /// Cancels all members, using this mode for leased ones. No further follow-up jobs are submitted.
     Cancel(CancelMode),
-    /// Replays its members that failed.
+    /// Replays the members that failed.
     Retry,
 }
 

@@ -1,7 +1,8 @@
-//! Brakes (circuit breakers): a rate limit that the outcomes of attempts set and lift.
+//! Defines circuit breakers (`brake` in the API and in stored types): rate limits that are set and lifted according to
+//! the outcomes of attempts. Every node keeps all of them in memory.
 //!
-//! Callers: `state::brakes` moves them, `state::gates` judges by them, `api` shows them. Every node holds all in memory.
-//! Invariant: only commands and ends of leases move a brake. It has no timer, so a new leader has nothing to rebuild.
+//! Invariant: a circuit breaker changes only through a command or the end of a lease. It has no timer, so a new leader
+//! has nothing to rebuild.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,30 +15,29 @@ use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::BrakeState;
 
-/// Steps in which a brake opens: 1, 2, 4 … 2,048 grants a second.
+/// Number of steps in a circuit breaker's recovery. They allow 1, 2, 4 … 2,048 grants per second.
 pub const STEPS: u8 = 12;
 
-/// The work that a brake watches and slows.
+/// The jobs that a circuit breaker monitors and limits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BrakeScope {
-    /// All of a queue.
+    /// All jobs in a queue.
     Queue(QueueId),
-    /// All of a kind, in every queue.
+    /// All jobs of one kind, in every queue.
     Kind(Kind),
-    /// All that has a concurrency key, in every queue.
+    /// All jobs with one concurrency key, in every queue.
     Key {
         /// Owner of the key.
         tenant: TenantId,
-        /// As executions name it.
         key: String,
     },
 }
 
 impl BrakeScope {
-    /// Every answer of [`Self::noun`].
+    /// All values that [`Self::noun`] can return.
     pub const NOUNS: [&str; 3] = ["queue", "kind", "key"];
 
-    /// What it is, as the audit log and stored keys say it.
+    /// The scope's type, as written in the audit log and in storage keys.
     #[must_use]
     pub const fn noun(&self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl BrakeScope {
         }
     }
 
-    /// Which one; of a key `tenant/key`.
+    /// The name of the queue or kind, or `tenant/key` for a concurrency key.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -64,20 +64,20 @@ impl fmt::Display for BrakeScope {
     }
 }
 
-/// What a person defines.
+/// The user-defined settings of a circuit breaker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrakeSpec {
-    /// It is engaged whatever the outcomes are.
+    /// Keeps the circuit breaker engaged regardless of outcomes.
     pub is_manual: bool,
-    /// It engages when more of the window has failed, in percent.
+    /// Percentage of failed attempts in the window above which the circuit breaker engages.
     pub max_failed: u32,
-    /// Latest attempts by which it judges, 1–64.
+    /// Number of recent attempts to evaluate, 1–64.
     pub window: u32,
-    /// Time between two grants while it is engaged.
+    /// Time between two trial jobs while the circuit breaker is engaged.
     pub probe_every: Millis,
-    /// Shortest time that all steps take together.
+    /// Minimum total duration of the recovery steps.
     pub ramp: Millis,
-    /// Who is told when it engages and when it is released.
+    /// Notifications to send when the circuit breaker engages or is released.
     pub notify: Option<Notify>,
 }
 
@@ -94,38 +94,36 @@ impl Default for BrakeSpec {
     }
 }
 
-/// Where a brake stands that is not released.
+/// The state of a circuit breaker that is engaged or recovering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slowed {
-    /// When it last engaged. Attempts that began by then say nothing about a recovery.
+    /// When the circuit breaker last engaged. Attempts that had started by then do not count towards recovery.
     pub since: Timestamp,
-    /// 0: single probes; then up to [`STEPS`].
+    /// The recovery step, up to [`STEPS`]. Step 0 allows only single trial jobs.
     pub step: u8,
     /// When the step began.
     pub step_at: Timestamp,
-    /// GCRA state of [`Brake::rate`].
+    /// Rate limiter state for [`Brake::rate`]: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
 }
 
-/// A brake's row.
+/// A stored circuit breaker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Brake {
-    /// What it watches.
     pub scope: BrakeScope,
-    /// What a person defined.
     pub spec: BrakeSpec,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
-    /// A bit for each attempt of the window, the latest lowest; set: it failed.
+    /// One bit per attempt in the window, set if the attempt failed. The lowest bit is the latest attempt.
     pub failures: u64,
-    /// `None`: it is released.
+    /// The recovery state; `None` while the circuit breaker is released.
     pub slowed: Option<Slowed>,
-    /// Its latest notices.
+    /// The latest notification sent for each event.
     pub told: BTreeMap<NoticeEvent, Told>,
 }
 
 impl Brake {
-    /// How much it lets through, in a word.
+    /// Whether the circuit breaker is released, engaged or recovering.
     #[must_use]
     pub const fn state(&self) -> BrakeState {
         match self.slowed {
@@ -135,14 +133,14 @@ impl Brake {
         }
     }
 
-    /// The grants that it allows now; `None`: all.
+    /// The current limit on the grant rate; `None`: unlimited.
     #[must_use]
     pub fn rate(&self) -> Option<RateLimit> {
         let (count, per) = match self.slowed?.step.min(STEPS) {
             0 => (1, self.spec.probe_every),
             step => (1_u32 << (step - 1), Millis::secs(1)),
         };
-        // A tenth of a second's worth, so that workers that claim in batches reach the rate.
+        // Allow a burst of 100 ms worth of grants, so that workers that claim in batches can reach the rate.
         let burst = count.div_ceil(10);
         Some(RateLimit { count, per, burst })
     }

@@ -1,7 +1,6 @@
-//! Chains: schedules that run after other schedules.
+//! Defines the stored state of chains, in which schedules run after other schedules.
 //!
-//! A [`Join`] is the group of the parents' runs for one nominal time, and the schedule's own run is its follow-up.
-//! Callers: `state::chains` keeps the rows, `api` shows them.
+//! A [`Join`] tracks the parents' runs for one scheduled time. The chained schedule runs when they have ended.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +18,7 @@ use punctual_base::time::Timestamp;
 pub struct Followers {
     pub tenant: TenantNo,
     pub parent: ScheduleId,
-    /// Never empty.
+    /// The child schedules; never empty.
     pub schedules: BTreeSet<ScheduleId>,
 }
 
@@ -44,7 +43,7 @@ impl ChainRun {
         )
     }
 
-    /// Its nominal time.
+    /// The run's scheduled time; `None` for a manual run.
     #[must_use]
     pub const fn nominal_at(&self) -> Option<Timestamp> {
         match self {
@@ -63,19 +62,19 @@ impl ChainRun {
     }
 }
 
-/// What is known of one parent in one run of a chain.
+/// The state of one parent schedule in one run of a chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ParentState {
-    /// It has no execution for this run so far.
+    /// The parent has no execution for this run yet.
     Awaited,
-    /// Its execution is open.
+    /// The parent's execution is open.
     Running(ExecutionId),
-    /// Its execution has ended.
+    /// The parent's execution has ended.
     Ended(ExecutionId, ExecutionState),
-    /// It was skipped because of its own parents, and a replay can still make it run.
+    /// The parent was skipped because of its own parents, but a replay can still make it run.
     Blocked,
-    /// It skipped this many nominal times for good, from the run's time to this one. A count of 0 means that the
-    /// number is unknown.
+    /// The parent permanently skipped all scheduled times from this run's time to the given time. The number counts
+    /// those times; 0 means unknown.
     Skipped(Timestamp, u64),
 }
 
@@ -86,33 +85,34 @@ pub struct ParentRun {
     pub execution: ExecutionId,
 }
 
-/// The runs of a schedule's parents that one of its own runs waits for.
+/// Tracks the parent runs that one run of a chained schedule waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
     pub tenant: TenantNo,
     pub schedule: ScheduleId,
     pub incarnation: u64,
     pub run: ChainRun,
-    /// In the order of the schedule's rule.
+    /// The state of each parent, in the order of the schedule's rule.
     pub parents: Vec<(ScheduleId, ParentState)>,
-    /// Log time.
+    /// Log time of creation.
     pub created_at: Timestamp,
     /// Log time at which the run was skipped. The row is then kept in case a parent is replayed.
     pub skipped_at: Option<Timestamp>,
-    /// Its entry in the due index. A stored row always has one.
+    /// The join's entry in the due index. A stored join always has one.
     pub due_key: Option<DueKey>,
-    /// The run is one of the schedule's own, so it must get an outcome even if an edit replaces the first parent.
+    /// The schedule has inherited this time from its first parent, so the run must get an outcome even if an edit
+    /// replaces that parent.
     pub is_inherited: bool,
-    /// After its next step, it wakes the schedule's next join up to this nominal time.
+    /// After its next step, this join wakes the schedule's next join, up to this scheduled time.
     pub wakes_until: Option<Timestamp>,
-    /// Set if a backfill opened it.
+    /// Set if a backfill created the join.
     pub backfill: Option<BackfillOptions>,
     /// The first parent's [`ParentState::Skipped`] that arrived while a backfill used the join. The next step records it.
     pub deferred_skip: Option<ParentState>,
-    /// It is skipped, and no parent has reported since. Its timer then only ends it.
+    /// The run is skipped, and no parent has reported since. The join's timer then only removes it.
     pub is_dormant: bool,
-    /// The schedule ran although its first parent had not. The row stays as if it were skipped, so that a revival of that parent
-    /// opens no second join.
+    /// The schedule ran although its first parent had not. The row is kept like a skipped one, so that a late run of
+    /// that parent does not create a second join.
     pub has_run: bool,
     /// The backfill that counts this join as one of its open executions, until the join runs or is skipped.
     pub operation: Option<OperationId>,
@@ -121,14 +121,14 @@ pub struct Join {
 /// How a backfill runs one scheduled time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillOptions {
-    /// Instead of the schedule's own policy.
+    /// Overrides the schedule's overlap policy.
     pub overlap: Option<Overlap>,
     /// A run on every host leaves out the hosts that have succeeded.
     pub skip_succeeded: bool,
 }
 
 impl Join {
-    /// A join that knows nothing of the schedule's parents yet.
+    /// Creates a join in which every parent is still awaited.
     #[must_use]
     pub fn new(schedule: &Schedule, run: ChainRun, now: Timestamp) -> Self {
         let parents = schedule.spec.rule.parent_ids().iter();

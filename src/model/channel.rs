@@ -1,6 +1,6 @@
-//! Channels: named destinations for notifications, such as a Slack webhook or a mailing list.
+//! Defines channels: named destinations for notifications, such as a Slack webhook or a mailing list. Every node keeps
+//! all channels in memory.
 //!
-//! Callers: `state::channels`, `api`, and the node that delivers. Every node holds all channels in memory.
 //! Invariant: a notification names its channel and holds none of its settings, so a retry uses the current definition.
 
 use std::collections::BTreeMap;
@@ -14,19 +14,20 @@ use punctual_base::time::Timestamp;
 
 /// The kind of the executions that deliver to channels.
 pub const KIND: &str = "punctual:channel";
-/// The label of such an execution that names its channel.
+/// The label that names the channel of a delivery execution.
 pub const LABEL: &str = "channel";
 
-/// A channel's row.
+/// A stored notification channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
     pub tenant: TenantNo,
     pub id: ChannelId,
-    /// The API's `Channel` as JSON. Apply only compares it.
+    /// The API's `Channel` as JSON. The state machine only compares this text and never parses it.
     pub definition: String,
-    /// The last change of `definition`.
+    /// Revision of the last change to `definition`.
     pub revision: Revision,
-    /// What was sent about each source (`schedule/NAME`, `kind/NAME` or `brake/SCOPE`), for at most `CHANNEL_SOURCES` of them.
+    /// The notifications sent about each source (`schedule/NAME`, `kind/NAME` or `brake/SCOPE`), for up to
+    /// `CHANNEL_SOURCES` sources.
     pub sources: BTreeMap<String, Memory>,
     /// Log time of the latest delivery.
     pub delivered_at: Option<Timestamp>,
@@ -66,6 +67,6 @@ pub enum Subscriber {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSubscription {
     pub subscriber: Subscriber,
-    /// Only its channels are notified. `None` removes the settings.
+    /// The new settings, of whose destinations only the channels are used. `None` removes the settings.
     pub notify: Option<Box<Notify>>,
 }

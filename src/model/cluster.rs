@@ -1,6 +1,4 @@
-//! The cluster's singleton state.
-//!
-//! Callers: `state`, `leader`, `api`. One row in the meta family, written when it changes.
+//! Defines the cluster-wide state, which is one row in the meta column family and is written only when it changes.
 
 use std::collections::BTreeMap;
 
@@ -16,49 +14,50 @@ use punctual_base::record;
 use punctual_base::time::Timestamp;
 use punctual_base::time::corrections::Corrections;
 
-/// What the whole cluster shares.
+/// Cluster-wide replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// Term in office; only its batches change anything. Moved by `TakeOffice`.
+    /// Raft term of the current leader, set by `TakeOffice`. Command batches of other terms change nothing.
     pub office_term: u64,
-    /// Node that leads it.
+    /// Node id of the current leader.
     pub office_node: u64,
-    /// Log time of the last taking or renewal of office: the grace of every live lease starts here.
+    /// Log time at which leadership was last taken or renewed. The grace period of every live lease starts here.
     pub took_office_at: Timestamp,
-    /// Added to log indexes wherever they leave the node.
+    /// Offset added to every externally visible log index, such as a fencing token. A restore raises it.
     pub index_base: u64,
     /// Next number for a tenant.
     pub next_tenant: u32,
     /// Next number for a queue.
     pub next_queue: u32,
-    /// Per level of the due index: no live entry is earlier.
+    /// The watermark of each level of the due index: the level has no earlier live entry.
     pub due_from: [Timestamp; Level::ALL.len()],
-    /// Per retention class: first bucket kept; rows of earlier ones are absent, bytes present or not.
+    /// The first history bucket kept in each retention class. Rows in earlier buckets count as deleted, even if they
+    /// are still on disk.
     pub history_from: [u32; RetentionClass::SPANS.len()],
     /// First idempotency bucket kept.
     pub idempotency_from: u32,
-    /// Everything is paused.
+    /// Set while the whole cluster is paused.
     pub paused: Option<PauseInfo>,
     /// Kinds that are paused.
     pub paused_kinds: BTreeMap<Kind, PauseInfo>,
     /// Zone data release used for planning.
     pub zone_release: String,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
     /// Feature level that the cluster was raised to; 0: never raised. See [`ClusterState::level`].
     pub raised_to: u16,
-    /// The cluster's own number, drawn at random when its level first rose; 0: none yet. Tells it from others of its name.
+    /// A random id that distinguishes clusters with the same name. It is 0 until the feature level is first raised.
     pub id: u64,
-    /// The latest schedules that paused themselves or whose alarm sounded, oldest first: where the overview looks, so that it
-    /// needs no scan. They may be well again, or gone.
+    /// The most recent schedules that paused themselves or exceeded `not_succeeded_within`, oldest first. The overview
+    /// reads this list to avoid a scan. A listed schedule may since have recovered or been deleted.
     pub troubled: Vec<(TenantNo, ScheduleId)>,
-    /// How calendar time follows from log time.
+    /// The clock corrections, which convert log time to calendar time.
     pub corrections: Corrections,
-    /// Some schedules or executions may still go by the offset before the latest correction.
+    /// Whether some schedules or executions may still use the offset from before the latest clock correction.
     pub retiming: bool,
-    /// The latest change of a calendar or of zone data that schedules have to follow.
+    /// Revision of the latest calendar or time zone change that requires schedules to be replanned.
     pub replan_to: Revision,
-    /// Every schedule follows the changes up to this one.
+    /// All schedules have been replanned for calendar and time zone changes up to this revision.
     pub replanned: Revision,
     /// The leader has added the dead letters from before feature level 2 to their groups.
     pub dead_letters_grouped: bool,
@@ -73,21 +72,21 @@ pub struct ClusterState {
 /// One scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupAttempt {
-    /// Log time at which it started.
+    /// Log time at which the backup started.
     pub started_at: Timestamp,
-    /// The node that took it.
+    /// The node that took the backup.
     pub node: u64,
     /// The backup's name; empty if it failed.
     pub name: String,
-    /// Why it failed.
+    /// The error message, if the backup failed.
     pub error: Option<String>,
 }
 
 impl ClusterState {
-    /// Bound of [`ClusterState::troubled`].
+    /// Maximum length of [`ClusterState::troubled`].
     pub const TROUBLED_MAX: usize = 100;
 
-    /// Makes a schedule the latest of [`ClusterState::troubled`].
+    /// Adds or moves a schedule to the end of [`ClusterState::troubled`].
     pub fn note_trouble(&mut self, tenant: TenantNo, id: &ScheduleId) {
         if !self.has(feature::TROUBLED_SCHEDULES) {
             return;
@@ -99,7 +98,8 @@ impl ClusterState {
         self.troubled.push((tenant, id.clone()));
     }
 
-    /// The feature level of the cluster: what its log and state may hold, because every member reads it. Never falls.
+    /// The cluster's feature level, which every member supports. It determines what the log and state may contain, and
+    /// never decreases.
     #[must_use]
     pub fn level(&self) -> u16 {
         self.raised_to.max(record::FIRST_LEVEL)
@@ -111,10 +111,10 @@ impl ClusterState {
         feature.is_in(self.level())
     }
 
-    /// Whether this build may go on with what a cluster of feature level `level` writes.
+    /// Checks that this build supports the feature level `level`.
     ///
     /// # Errors
-    /// [`Fault::UnknownFormat`] when it may not.
+    /// [`Fault::UnknownFormat`] if the level is too high.
     pub fn check_level(level: u16) -> Result<(), Fault> {
         let reads = record::level();
         if level > reads {
@@ -158,7 +158,7 @@ impl Default for ClusterState {
     }
 }
 
-/// Where an entry stands in the log.
+/// The position of an entry in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// Raft term in which the entry was proposed.
@@ -169,10 +169,10 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The row written by every entry.
+/// The state machine's progress, which is stored with every applied log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedRow {
-    /// Last entry in the state.
+    /// The last applied log entry.
     pub position: Option<Position>,
     /// Replicated time: the largest `proposed_at` applied.
     pub now: Timestamp,

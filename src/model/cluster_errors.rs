@@ -1,19 +1,21 @@
-//! Why the cluster cannot handle a request now.
+//! Defines the errors that say why the cluster cannot handle a request now.
 //!
-//! `raft` and `leader` return these errors. They are defined here so that `validate` can convert them without depending on either.
+//! `raft` and `leader` return these errors. They are defined here so that `validate` can convert them without depending
+//! on either.
 
 use punctual_base::time::Millis;
 
-/// Why the leader of this node cannot answer now. Nothing was applied unless it is [`Unavailable::Unknown`].
+/// Why this node cannot handle a request as leader now. Nothing was applied, except possibly with
+/// [`Unavailable::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// This node does not lead (or is still rebuilding).
+    /// This node is not the leader, or is still rebuilding the leader's in-memory state.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who leads, as far as it knows.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// A queue in front of the log is full.
+    /// A queue of commands waiting for the Raft log is full.
     #[error("the leader is overloaded: too many writes are waiting; retry later")]
     Overloaded {
         /// When to try again.
@@ -22,7 +24,7 @@ pub enum Unavailable {
     /// Leadership was lost after the command was handed over: it may or may not have been applied.
     #[error("leadership was lost while the command was in progress; its outcome is unknown")]
     Unknown,
-    /// The node stops.
+    /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping,
     /// A command is larger than a log entry may be.
@@ -42,7 +44,7 @@ pub enum BarrierError {
     /// No leader is known or reachable now; a retry is safe.
     #[error("no leader is known or reachable")]
     NoLeader,
-    /// No majority answered within the deadline; a retry is safe.
+    /// No majority responded before the deadline; a retry is safe.
     #[error("a majority of the nodes did not respond in time")]
     NoQuorum,
     /// This node is stopping.
@@ -50,13 +52,13 @@ pub enum BarrierError {
     Stopped,
 }
 
-/// Why a change of membership was refused.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Only the leader changes members.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who leads, as far as this node knows.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
     /// Another change has not committed yet; one at a time.
@@ -67,17 +69,17 @@ pub enum MembershipError {
         "node {id} is behind: it has applied the log up to index {applied:?}, but needs index {needed}"
     )]
     Behind {
-        /// Whom.
+        /// The learner's node id.
         id: u64,
-        /// The last index known to be replicated to it.
+        /// The last log index known to be replicated to the learner.
         applied: Option<u64>,
-        /// What it must have reached.
+        /// The log index that the learner must reach.
         needed: u64,
     },
-    /// The request makes no sense for the present members.
+    /// The request is invalid for the current membership.
     #[error("refused: {0}")]
     Refused(String),
-    /// It was proposed, then leadership was lost: look at the membership again.
+    /// Leadership was lost after the change was proposed. Read the membership to find out whether it took effect.
     #[error("leadership was lost while the change was in progress; its outcome is unknown")]
     Unknown,
     /// This node is stopping.
@@ -85,16 +87,16 @@ pub enum MembershipError {
     Stopped,
 }
 
-/// Why a forwarded request has no answer.
+/// Why a forwarded request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardError {
     /// The request never left this node: a retry is safe.
     #[error("node {0} is unreachable")]
     Unreachable(u64),
-    /// It was sent, and no answer came: it may have been carried out.
+    /// The request was sent but no response arrived, so it may have been carried out.
     #[error("no response from node {0}; the request may have been carried out")]
     Unknown(u64),
-    /// The request or answer is larger than 8 MiB.
+    /// The request or response is larger than 8 MiB.
     #[error("the message is too large to send to another node")]
     TooLarge,
 }

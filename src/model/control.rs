@@ -1,8 +1,9 @@
-//! Desired state: managed resources, the plans that change them, and the policies that judge plans.
+//! Defines the control plane's stored data: managed resources, the plans that change them, and the policies that check
+//! plans. None of it is kept in memory.
 //!
-//! Callers: `state::desired`, `state::control`, `control`. None of it is held in memory. Invariants:
-//! 1. An object is managed exactly when it has a [`ResourceSpec`]; the object's own rows know nothing of that.
-//! 2. Definitions are canonical JSON, whatever their kind, and hashes are SHA-256 in hexadecimal digits.
+//! Invariants:
+//! 1. An object is managed exactly when it has a [`ResourceSpec`]; the object's own rows do not record this.
+//! 2. Definitions of every kind are canonical JSON, and hashes are hexadecimal SHA-256.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,16 +17,16 @@ pub use punctual_base::vocabulary::{
     ChangeAction, PlanStatus, PolicyStatus, RuleEffect, StepPurpose,
 };
 
-/// The provider of this scheduler's own objects.
+/// The provider name of objects that live in Punctual itself.
 pub const NATIVE: &str = "native";
-/// Most changes of a [`PlanPart`], and so of one command.
+/// Maximum number of changes in a [`PlanPart`], and so in one command.
 pub const PART_CHANGES: usize = 100;
 
-/// Written `Schedule/billing/close-day`.
+/// The kind and name of a managed resource, written as `Schedule/billing/close-day`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResourceName {
     pub kind: ResourceKind,
-    /// `tenant/name` for what belongs to a tenant.
+    /// The name, which has the form `tenant/name` if the resource belongs to a tenant.
     pub name: String,
 }
 
@@ -36,14 +37,14 @@ impl ResourceName {
         Self { kind, name }
     }
 
-    /// Reads what `Display` writes.
+    /// Parses the `Display` form, `Kind/name`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once('/')?;
         Some(Self::new(ResourceKind::from_word(kind)?, name))
     }
 
-    /// Its owner, or the tenant itself.
+    /// The tenant that owns the resource or, for a tenant resource, that tenant.
     #[must_use]
     pub fn tenant(&self) -> Option<&str> {
         match self.kind {
@@ -52,7 +53,7 @@ impl ResourceName {
         }
     }
 
-    /// `None` for other kinds.
+    /// The tenant and calendar id, if the resource is a calendar.
     #[must_use]
     pub fn calendar(&self) -> Option<(TenantId, CalendarId)> {
         let (tenant, id) = self
@@ -62,7 +63,7 @@ impl ResourceName {
         TenantId::new(tenant).ok().zip(CalendarId::new(id).ok())
     }
 
-    /// `None` for other kinds.
+    /// The tenant and channel id, if the resource is a channel.
     #[must_use]
     pub fn channel(&self) -> Option<(TenantId, ChannelId)> {
         let (tenant, id) = self
@@ -72,7 +73,7 @@ impl ResourceName {
         TenantId::new(tenant).ok().zip(ChannelId::new(id).ok())
     }
 
-    /// `None` for other kinds.
+    /// The tenant and schedule id, if the resource is a schedule.
     #[must_use]
     pub fn schedule(&self) -> Option<(TenantId, ScheduleId)> {
         let (tenant, id) = self
@@ -89,7 +90,7 @@ impl fmt::Display for ResourceName {
     }
 }
 
-/// What a manifest says of a resource.
+/// The state that a manifest declares for a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredState {
     /// JSON with sorted members and without defaults.
@@ -97,15 +98,15 @@ pub struct DesiredState {
     pub provider: String,
     pub class: Option<String>,
     pub region: Option<String>,
-    /// A prune passes it by.
+    /// Protects the resource from being pruned.
     pub protect: bool,
-    /// A prune releases it instead of deleting it.
+    /// Pruning makes the object unmanaged instead of deleting it.
     pub orphan: bool,
-    /// `None` exactly at [`NATIVE`].
+    /// Options for an external provider; `None` exactly when the provider is [`NATIVE`].
     pub foreign: Option<crate::provider::ForeignOptions>,
 }
 
-/// Who did something, and when in log time.
+/// The author, log time and reason of an action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     pub by: String,
@@ -116,47 +117,48 @@ pub struct Signed {
 /// One version of a managed resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceSpec {
-    /// Never used again: what is deleted and created anew has another.
+    /// A unique id. A resource that is deleted and recreated gets a new one.
     pub resource_id: String,
     pub name: ResourceName,
-    /// The set of manifests that owns it.
+    /// The set of manifests that owns the resource.
     pub collection: String,
     pub desired: DesiredState,
-    /// Changes by plans, from 1.
+    /// Counts the changes made by plans, starting at 1.
     pub version: u64,
-    /// The last change by a plan or by force: what plans compare and swap on.
+    /// Revision of the last change by a plan or a forced edit. Plans use it for compare-and-swap.
     pub revision: Revision,
     /// Hash of the plan that wrote this version.
     pub plan: String,
     /// [`ControlState::policy_version`] under which it was written.
     pub policy_version: u64,
     pub updated: Signed,
-    /// It was pruned, and goes then.
+    /// For a pruned resource, the end of the hold period, after which it is deleted.
     pub held_until: Option<Timestamp>,
-    /// The hold paused it, so a restore resumes it.
+    /// Whether the hold period paused the object, so that a restore must resume it.
     pub paused_by_hold: bool,
     /// The first forced edit of this version.
     pub drift: Option<Signed>,
-    /// Hashes of what was rolled back, oldest first.
+    /// Hashes of the definitions that were rolled back, oldest first.
     pub pinned: Vec<String>,
 }
 
 impl ResourceSpec {
-    /// When the leader ends its hold. At a provider the operation of the deletion does that.
+    /// When the leader's cleanup deletes this pruned resource. `None` for an external job, which its delete operation
+    /// removes instead.
     #[must_use]
     pub fn swept_at(&self) -> Option<Timestamp> {
         self.held_until.filter(|_| self.desired.foreign.is_none())
     }
 }
 
-/// What a change was planned from.
+/// The state of a resource at the time when a change to it was planned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeBase {
     #[default]
     Absent,
-    /// The revision of the object.
+    /// The object was unmanaged and had this revision.
     Unmanaged(Revision),
-    /// [`ResourceSpec::revision`], which a pause of the object does not move.
+    /// The object was managed and had this [`ResourceSpec::revision`], which pausing the object does not change.
     Managed(Revision),
 }
 
@@ -165,22 +167,22 @@ pub struct PlannedChange {
     pub name: ResourceName,
     pub action: ChangeAction,
     pub base: ChangeBase,
-    /// The version that it changes; 0: none.
+    /// The resource version before the change; 0 if there is none.
     pub version: u64,
-    /// What is there, forced edits included.
+    /// The state before the change, including forced edits.
     pub before: Option<DesiredState>,
-    /// `None` for a deletion or a release.
+    /// The state after the change; `None` for a deletion or a release.
     pub after: Option<DesiredState>,
-    /// [`ResourceSpec::pinned`] afterwards.
+    /// The value of [`ResourceSpec::pinned`] after the change.
     pub pinned: Vec<String>,
-    /// It restores the stored version, which has drifted or failed. Not part of the hash.
+    /// Whether the change restores the stored version after drift or a failure. Not part of the plan's hash.
     pub is_repair: bool,
-    /// The resource that gets `name`. `base`, `version` and `before` are those of this resource.
+    /// For a rename, the resource's old name. `base`, `version` and `before` refer to the old name.
     pub renamed_from: Option<ResourceName>,
 }
 
 impl PlannedChange {
-    /// Whether it starts an operation at a provider.
+    /// Whether the change starts an operation at an external provider.
     #[must_use]
     pub fn reaches_provider(&self) -> bool {
         let mut sides = self.before.iter().chain(&self.after);
@@ -198,7 +200,7 @@ impl PlannedChange {
         }
     }
 
-    /// Whether it leaves the resource at a provider, or removes it from one.
+    /// Whether the resource is at an external provider after the change or, for a removal, before it.
     #[must_use]
     pub fn is_foreign(&self) -> bool {
         self.after
@@ -208,28 +210,28 @@ impl PlannedChange {
     }
 }
 
-/// Neighbouring changes of one kind: one row, and one command.
+/// Consecutive changes of one kind in a plan. Each part is stored in one row, by one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanPart {
     pub changes: Vec<PlannedChange>,
 }
 
-/// What never changes of a plan.
+/// The immutable part of a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenPlan {
-    /// Of what it does: collection, hold and `children`. Approvals are bound to it.
+    /// Hash of the plan's content: `collection`, `hold` and `children`. Approvals apply to this hash.
     pub hash: String,
-    /// Of the bases of its changes. They may move while `hash` stays.
+    /// Hash of the [`ChangeBase`] of every change. It can differ between plans with the same `hash`.
     pub base_hash: String,
     pub collection: String,
-    /// How long its deletions are held.
+    /// How long pruned resources are kept before they are deleted.
     pub hold: Millis,
-    /// Hash of each thousand changes.
+    /// One hash for each group of 1,000 changes.
     pub children: Vec<String>,
     /// Number of changes in each part.
     pub parts: Vec<u32>,
     pub counts: BTreeMap<ChangeAction, u32>,
-    /// Those that it changes: they decide who may apply it.
+    /// The resource kinds that the plan changes. They determine who may apply it.
     pub kinds: Vec<ResourceKind>,
 }
 
@@ -239,7 +241,7 @@ impl FrozenPlan {
         self.parts.iter().sum()
     }
 
-    /// The part that holds change number `change`, and its place there.
+    /// The part that contains change number `change`, and the change's index in that part.
     #[must_use]
     pub fn place_of(&self, mut change: u32) -> Option<(u32, usize)> {
         for (part, count) in (0..).zip(&self.parts) {
@@ -252,7 +254,7 @@ impl FrozenPlan {
     }
 }
 
-/// The name of the plan with this hash.
+/// The id of the plan with this hash: the first 16 characters.
 #[must_use]
 pub fn plan_id(hash: &str) -> &str {
     hash.get(..16).unwrap_or(hash)
@@ -262,34 +264,35 @@ pub fn plan_id(hash: &str) -> &str {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePlan {
     pub frozen: FrozenPlan,
-    /// Of the command that stored it: the order of plans.
+    /// Revision of the command that stored the plan. Plans are ordered by it.
     pub revision: Revision,
     pub author: Signed,
     /// Where the manifests came from, such as a commit.
     pub source_ref: Option<String>,
     pub expires_at: Timestamp,
-    /// The latest one.
+    /// The latest policy evaluation.
     pub evaluation: Evaluation,
-    /// One for each approver, oldest first.
+    /// One approval per approver, oldest first.
     pub approvals: Vec<Signed>,
     pub rejected: Option<Signed>,
-    /// The resource whose base has moved.
+    /// The resource that has changed since planning, if the plan is stale.
     pub stale: Option<ResourceName>,
     pub parts_stored: u32,
-    /// So many of its first changes are carried out.
+    /// Number of changes applied so far.
     pub applied: u32,
 }
 
-/// What the policies say of a plan.
+/// The result of checking a plan against the policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evaluation {
-    /// It holds for this [`ControlState::policy_version`] only,
+    /// The only [`ControlState::policy_version`] for which the evaluation is valid.
     pub policy_version: u64,
-    /// and only until a window opens or closes, or a policy takes effect. So apply needs no zone data.
+    /// When a change window next opens or closes, or a policy takes effect. The evaluation expires then, so the state
+    /// machine needs no time zone data.
     pub valid_until: Option<Timestamp>,
-    /// Enforced ones first, by gravity; the first hundred.
+    /// The first 100 findings, with enforced ones first, then by severity.
     pub findings: Vec<PolicyFinding>,
-    /// Who has to approve, by policy.
+    /// The required approvers, by policy name.
     pub required: BTreeMap<String, Approvers>,
     /// For the audit log: the active policies that cover a change and have no finding, each with its version and rules.
     pub allowed_by: Vec<String>,
@@ -297,7 +300,8 @@ pub struct Evaluation {
     pub waves: Option<(Waves, String)>,
 }
 
-/// One rule that has something to say. Sorts as [`Evaluation::findings`].
+/// A policy rule that denies or delays a plan, or requires approval. Findings sort in the order of
+/// [`Evaluation::findings`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PolicyFinding {
     pub is_shadow: bool,
@@ -305,9 +309,9 @@ pub struct PolicyFinding {
     pub policy: String,
     pub version: u64,
     pub rule: String,
-    /// `None`: the plan as a whole.
+    /// The affected resource; `None` if the finding concerns the whole plan.
     pub resource: Option<ResourceName>,
-    /// Never quotes a payload.
+    /// An explanation for users, which never quotes a payload.
     pub detail: String,
 }
 
@@ -315,7 +319,7 @@ pub struct PolicyFinding {
 pub struct ControlState {
     /// Counts changes of `policies`.
     pub policy_version: u64,
-    /// Of each policy the newest version, behind the one that holds until that takes effect.
+    /// The newest version of each policy, preceded by the version that applies until the newest takes effect.
     pub policies: BTreeMap<String, Vec<PolicyVersion>>,
     pub resource_count: u64,
     /// Number of deleted resources whose versions were archived. It numbers the archives.
@@ -325,18 +329,19 @@ pub struct ControlState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyVersion {
     pub policy_id: String,
-    /// That of its resource.
+    /// The version of the policy's managed resource.
     pub version: u64,
     pub status: PolicyStatus,
-    /// Never before it was written.
+    /// When this version takes effect, which is never before it was written.
     pub effective_at: Timestamp,
     pub scope: PolicyScope,
     pub rules: PolicyRules,
-    /// Its [`DesiredState::spec`], for answers.
+    /// The policy's [`DesiredState::spec`], kept for API responses.
     pub spec: String,
 }
 
-/// The changes that a policy is about: all selectors must match, and an empty one matches everything. Texts are globs.
+/// Selects the changes that a policy applies to. All selectors must match, and an empty selector matches everything.
+/// Strings are glob patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyScope {
     pub collections: Vec<String>,
@@ -350,7 +355,7 @@ pub struct PolicyScope {
     pub operations: Vec<StepPurpose>,
 }
 
-/// See the type of this name in `wire`. An empty list is no rule.
+/// The stored rules of a policy; `wire::PolicyRules` documents the fields. An empty list disables its rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRules {
     pub require: Vec<String>,
@@ -380,7 +385,7 @@ pub struct Waves {
     pub max_failures: u32,
 }
 
-/// Opens at each occurrence of `cron`.
+/// A recurring period in which changes are allowed. It opens at each occurrence of `cron`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeWindow {
     pub cron: String,
@@ -390,11 +395,11 @@ pub struct ChangeWindow {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Approvers {
-    /// Globs of names of tokens.
+    /// Glob patterns for the names of the tokens that may approve.
     pub group: Vec<String>,
     pub count: u32,
     pub allow_author: bool,
     pub expires_after: Millis,
-    /// They are asked only when the blast radius is exceeded, which is then not denied.
+    /// Requires approval only when a plan exceeds the policy's size limits. Such a plan is then not denied.
     pub only_over_limits: bool,
 }

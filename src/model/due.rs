@@ -1,19 +1,19 @@
-//! What becomes due, and when: entries of the due index as plain data.
+//! Defines the entries of the due index, which lists everything that waits for a point in time. Entries are grouped
+//! into levels by how far ahead they are due; `store::due` defines their keys.
 //!
-//! Purpose: levels by distance, and what an owner keeps of its entry. Callers: stored rows, commands, effects; `store::due`
-//! lays out the keys.
 //! Invariants:
-//! 1. The level is chosen once, at insert, by distance; the owner stores [`DueKey`], from which (with its tenant, kind
-//!    and id) the whole key follows. Entries never move between levels.
-//! 2. `at` is max(true due time, log time of the insert), so an entry is never inserted below log time, and a level's
-//!    watermark may be raised to any time not above the log time of a view that held no earlier entry.
+//! 1. An entry's level is chosen at insertion and never changes. The entry's owner stores a [`DueKey`], which together
+//!    with the owner's tenant, kind and id gives the whole key.
+//! 2. `at` is the later of the due time and the log time of the insertion, so no entry is inserted before log time. A
+//!    level's watermark may therefore be raised to any time up to the log time of a store view that had no earlier
+//!    entry.
 
 use serde::{Deserialize, Serialize};
 
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 
-/// A level of the wheel.
+/// A level of the due index. Entries that are due further ahead go into levels with wider buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Level {
     /// Within the hour; buckets of a minute.
@@ -45,7 +45,7 @@ impl Level {
         }
     }
 
-    /// Width of its buckets.
+    /// The time span of one bucket at this level.
     #[must_use]
     pub const fn width(self) -> Millis {
         match self {
@@ -56,7 +56,7 @@ impl Level {
         }
     }
 
-    /// Its place in arrays of one item a level.
+    /// The level's index in per-level arrays.
     #[must_use]
     pub const fn index(self) -> usize {
         self as usize
@@ -77,12 +77,12 @@ impl Level {
     }
 }
 
-/// What the owner stores of its entry.
+/// The level and time of a due index entry. The entry's owner stores them so that it can find the entry again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DueKey {
     /// Level chosen at insert.
     pub level: Level,
-    /// Time in the key.
+    /// The due time, or the log time of the insertion if that is later.
     pub at: Timestamp,
 }
 
@@ -98,7 +98,7 @@ impl DueKey {
     }
 }
 
-/// What becomes due.
+/// The type of event that a due index entry triggers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum DueKind {
@@ -112,16 +112,16 @@ pub enum DueKind {
     Removal = 4,
     /// The end of a schedule's timed pause; id: schedule.
     PauseEnd = 5,
-    /// The time by which a schedule has to have succeeded, or to be looked at; id: schedule.
+    /// The next check of a schedule's `not_succeeded_within`; id: schedule.
     Alarm = 6,
     /// The next step of a batch; id: batch.
     Batch = 7,
-    /// The next look at the parents of a chained schedule's run; id: [`crate::chain::ChainRun::join_name`].
+    /// The next check of the parents of a chained schedule's run; id: [`crate::chain::ChainRun::join_name`].
     Join = 8,
 }
 
 impl DueKind {
-    /// From its byte in a key.
+    /// Decodes the kind from its byte in a storage key.
     #[must_use]
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
@@ -141,13 +141,10 @@ impl DueKind {
 /// One entry of the due index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DueEntry {
-    /// Where it is.
     pub key: DueKey,
-    /// Owner's tenant.
     pub tenant: TenantNo,
-    /// What becomes due.
     pub kind: DueKind,
-    /// Schedule or execution name.
+    /// The id of the entry's owner; see [`DueKind`].
     pub id: String,
 }
 

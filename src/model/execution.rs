@@ -1,8 +1,9 @@
-//! Executions: one unit of work to finish.
+//! Defines executions: single jobs, created by a schedule or submitted directly.
 //!
-//! Callers: `state`, `leader`, `api`. While open, an execution is one row in the live family; a live lease is a row
-//! of its own beside it ([`crate::lease::Lease`]), so a grant does not rewrite the execution: it is *leased*
-//! exactly when its lease row exists, whatever [`Execution::state`] says. Final ones move to the history family.
+//! An open execution is one row in the live column family, and a finished one moves to the history column family. A
+//! lease is a separate row ([`crate::lease::Lease`]), so a grant does not rewrite the execution.
+//!
+//! Invariant: an execution is *leased* exactly when its lease row exists, whatever [`Execution::state`] says.
 
 use std::collections::BTreeMap;
 
@@ -20,175 +21,178 @@ use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, FinalReason};
 
-/// Attempts kept in full with an execution: the first one and the latest others.
+/// Maximum number of attempts stored with an execution. The first attempt and the latest ones are kept.
 pub const ATTEMPTS_KEPT_MAX: usize = punctual_base::limits::ATTEMPTS_KEPT.longest();
-/// Leases of one execution that may be given back without a delay before it has to back off. They never spend an attempt.
+/// Number of times that an execution can be released without a delay before it has to back off. Releases never use up
+/// an attempt.
 pub const RELEASES_AT_ONCE_MAX: u32 = 100;
-/// Payloads up to this many bytes are stored inside the row of an open execution; a final one holds any.
+/// Payloads up to this many bytes are stored inside an open execution's row. A finished execution's row always contains
+/// its payload.
 pub const INLINE_PAYLOAD_MAX: usize = 1_024;
-/// Longest error of an attempt and longest progress that apply stores, in bytes. Requests are cut to it before they
-/// are proposed; apply drops a longer one, because a value over the bound of the store would stop the node.
+/// Maximum size of a stored error or progress value, in bytes. The API truncates longer values. The state machine drops
+/// any that remain, because a row over the store's size limit would stop the node.
 pub const NOTE_MAX: usize = limits::ERROR_BYTES.longest();
 const _: () = assert!(limits::PROGRESS_BYTES.longest() == NOTE_MAX);
-/// Longest result that apply stores, in bytes; as [`NOTE_MAX`].
+/// Maximum size of a stored result, in bytes. It is enforced like [`NOTE_MAX`].
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
 
-/// Which occurrence an execution stands for.
+/// Identifies the schedule occurrence that an execution runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OccurrenceRef {
     pub schedule: ScheduleId,
-    /// Which schedule of that name.
+    /// Distinguishes the schedule from a deleted one with the same name.
     pub incarnation: u64,
-    /// The definition in force at creation.
+    /// The version of the schedule's definition when the execution was created.
     pub generation: u64,
-    /// The nominal time; `None` when triggered by hand.
+    /// The scheduled time; `None` for a manually triggered run.
     pub nominal_at: Option<Timestamp>,
 }
 
 /// A finished attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// From 1; grants that spend none repeat the number.
+    /// The attempt number, starting at 1. The number repeats after a lease that used up no attempt.
     pub attempt: u32,
-    /// Token of its lease.
     pub fencing_token: u64,
-    /// Who had it.
     pub worker: WorkerId,
     /// Log time of the grant.
     pub leased_at: Timestamp,
     /// Log time of the end.
     pub ended_at: Timestamp,
-    /// How it ended.
     pub outcome: AttemptOutcome,
     /// JSON text of the worker's error or release reason, cut to 16 KiB; empty: none.
     #[serde(with = "serde_bytes")]
     pub error: Vec<u8>,
     /// Delay before the next attempt; `None` when there is none.
     pub delay: Option<Millis>,
-    /// The error was cut or left out for its size.
+    /// Whether the error was truncated or dropped because of its size.
     pub truncated: bool,
-    /// Length of its log, dropped bytes included; 0: it has none.
+    /// Length of the attempt's log, including dropped bytes; 0 if there is no log.
     pub log_bytes: u64,
 }
 
-/// A request to cancel.
+/// A request to cancel an execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelRequest {
-    /// Log time.
+    /// Log time of the request.
     pub at: Timestamp,
-    /// Who asked.
+    /// Who requested the cancellation.
     pub by: String,
     pub reason: Option<String>,
 }
 
-/// Where a payload is.
+/// Where an execution's payload is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredPayload {
-    /// Inside the row: `template.payload` (at most [`INLINE_PAYLOAD_MAX`] bytes while it is open).
+    /// In the execution's row, as `template.payload`. An open execution stores at most [`INLINE_PAYLOAD_MAX`] bytes
+    /// there.
     Inline,
-    /// In the body family under the execution's key; `template.payload` is empty.
+    /// In the body column family, under the execution's key. `template.payload` is empty.
     Body {
-        /// Its size in bytes.
+        /// The payload's size in bytes.
         len: u32,
     },
 }
 
-/// An open execution (or the last image of a final one).
+/// An open execution, or the last state of a finished one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
     pub tenant: TenantNo,
     /// Name, unique in the tenant.
     pub id: ExecutionId,
-    /// The caller chose the id: a pointer row exists in the keys family.
+    /// Whether the client chose the id. If so, the keys column family has a lookup row for it.
     pub chosen_id: bool,
-    /// Its occurrence, for one of a schedule.
+    /// The schedule occurrence, if a schedule created the execution.
     pub occurrence: Option<OccurrenceRef>,
-    /// Why it exists.
+    /// Why the execution was created.
     pub cause: Cause,
     pub queue: QueueNo,
-    /// What to run.
     pub template: JobTemplate,
-    /// Where the payload is.
+    /// Where the payload is stored.
     pub payload: StoredPayload,
     /// Forbids a second open execution with the same key in the tenant.
     pub unique_key: Option<String>,
     /// W3C trace context of the creator.
     pub traceparent: Option<String>,
-    /// Hash of what the creator sent, to tell a repeat of a chosen id from a conflict.
+    /// Hash of the submission. When a client-chosen id is reused, it distinguishes a repeated request from a conflict.
     pub fingerprint: u64,
     /// Log time of creation.
     pub created_at: Timestamp,
-    /// When it may become ready for the first time.
+    /// When the execution may first become ready.
     pub due_at: Timestamp,
-    /// Waiting, ready or backing off; *leased* is told by the lease row.
+    /// Waiting, ready or backing off. Only the lease row shows that the execution is leased.
     pub state: ExecutionState,
     /// Log time of the last change of state that rewrote this row.
     pub state_since: Timestamp,
     /// End of backoff, when backing off; end of the delay, when waiting after a delayed release.
     pub next_attempt_at: Option<Timestamp>,
-    /// Its one entry in the due index: due time, end of backoff or delay (or `timeouts.total`, if that comes first);
-    /// while ready or buffered, the deadline that ends it there ([`Execution::ready_deadline`]). `None` while leased.
+    /// The execution's only entry in the due index; `None` while leased. It is at the due time or the end of a backoff
+    /// or delay, or at `timeouts.total` if that comes first. While ready or buffered, it is at
+    /// [`Execution::ready_deadline`].
     pub due_key: Option<DueKey>,
-    /// Time used in its key in a ready or parked line, while ready.
+    /// While the execution is ready, the timestamp in its key in the ready queue or parked list.
     pub line_at: Option<Timestamp>,
-    /// Ready, but waiting in the parked line of its concurrency key.
+    /// Whether the execution is ready but waits for a free slot of its concurrency key.
     pub parked: bool,
-    /// Attempts spent by leases that have ended; a live lease spends one more.
+    /// Attempts used up by leases that have ended. A live lease is not counted yet.
     pub attempts_started: u32,
-    /// Leases lost, ever.
+    /// Total number of leases lost.
     pub lease_losses: u32,
     /// Leases lost since a worker last reported (failure or release).
     pub lease_losses_in_row: u32,
     /// Releases and undelivered grants.
     pub releases: u32,
-    /// Log time of the first lease that reached its worker. Written when that lease ends: while it lives, the answer
-    /// is the lease's `granted_at`.
+    /// Log time of the first lease that reached its worker. It is written only when that lease ends; until then, use
+    /// the lease's `granted_at`.
     pub started_at: Option<Timestamp>,
     /// Last progress that a worker gave (JSON text, at most 16 KiB); empty: none.
     #[serde(with = "serde_bytes")]
     pub progress: Vec<u8>,
-    /// A request to cancel.
+    /// Set once cancellation has been requested.
     pub cancel: Option<CancelRequest>,
-    /// The dead letter that this one runs again.
+    /// The dead letter that this execution replays.
     pub replay_of: Option<ExecutionId>,
     /// Finished attempts, oldest first; at most [`ATTEMPTS_KEPT_MAX`], the first one always kept.
     pub attempts: Vec<Attempt>,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
-    /// It waits, whatever its due time, until the other open executions of its schedule have ended (its overlap policy).
+    /// Whether the overlap policy makes the execution wait, regardless of its due time, until the schedule's other open
+    /// executions have ended.
     pub buffered: bool,
-    /// The operation that made it.
+    /// The bulk operation that created the execution.
     pub operation: Option<OperationId>,
-    /// The executions that it runs after.
+    /// The executions that this one depends on.
     pub awaited: Option<Box<Awaited>>,
-    /// Those that were submitted to run after it; some may have stopped waiting.
+    /// The executions that were submitted to run after this one. Some may no longer be waiting.
     pub dependents: Vec<ExecutionId>,
-    /// Failures that spent no attempt because a brake was engaged.
+    /// Number of failures that used up no attempt because a circuit breaker was engaged.
     pub spared: u32,
-    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
+    /// given as a delay.
     pub due_offset: Option<i64>,
-    /// What an HTTP job sends as `Idempotency-Key` and `webhook-id`; unique across clusters and tenants. `None`: it sends
-    /// its id, or is no HTTP job.
+    /// The value that an HTTP job sends as `Idempotency-Key` and `webhook-id`, unique across clusters and tenants. If
+    /// `None`, an HTTP job sends its execution id.
     pub delivery_id: Option<Box<str>>,
-    /// Its part in batches and chains.
+    /// Links to batches and schedule chains.
     pub links: Option<Box<Links>>,
 }
 
 impl Execution {
-    /// The batch that it was added to.
+    /// The batch that the execution belongs to.
     #[must_use]
     pub fn membership(&self) -> Option<&Membership> {
         self.links.as_ref()?.member.as_ref()
     }
 
-    /// Its host, if it is a member of a run on every host.
+    /// The host, if the execution is one host's job in a run on every host.
     #[must_use]
     pub fn host(&self) -> Option<&str> {
         let member = self.membership().filter(|member| member.is_host)?;
         Some(&member.name)
     }
 
-    /// Whether it stands for a run on every host. Once it has `started_at`, there is a batch with its id.
+    /// Whether this is the placeholder execution of a run on every host. Once `started_at` is set, a batch with the
+    /// same id exists.
     #[must_use]
     pub fn is_host_run(&self) -> bool {
         self.links
@@ -196,13 +200,14 @@ impl Execution {
             .is_some_and(|links| links.each.is_some())
     }
 
-    /// The occurrence whose outcome it decides. A single host's execution has an occurrence, but does not decide it.
+    /// The occurrence whose outcome this execution determines. `None` for a single host's job, which is only part of
+    /// its occurrence.
     #[must_use]
     pub fn run_of(&self) -> Option<&OccurrenceRef> {
         self.occurrence.as_ref().filter(|_| self.host().is_none())
     }
 
-    /// Whether the executions that it runs after let it run; without any they do.
+    /// Whether the execution's dependencies allow it to run. Without dependencies, the status is `Met`.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         self.awaited
@@ -210,7 +215,8 @@ impl Execution {
             .map_or(Verdict::Met, Awaited::verdict)
     }
 
-    /// Moves a due time that it still waits for, and that was given as a calendar time, to where that is now. Whether it moved.
+    /// Adjusts a waiting execution's due time to the latest clock correction, if it was given as a calendar time.
+    /// Returns whether it was adjusted.
     pub fn retime(&mut self, corrections: &Corrections) -> bool {
         let waits = self.state == ExecutionState::Waiting && self.started_at.is_none();
         let is_stale = |offset: &i64| waits && *offset != corrections.offset();
@@ -222,14 +228,16 @@ impl Execution {
         true
     }
 
-    /// Log time at which `timeouts.total` ends it; `None`: no such bound, or no lease has ended yet.
+    /// Log time at which `timeouts.total` ends the execution; `None` if there is no such timeout or no lease has ended
+    /// yet.
     #[must_use]
     pub fn total_deadline(&self) -> Option<Timestamp> {
         let total = self.template.timeouts.total?;
         self.started_at.map(|at| at.plus(total))
     }
 
-    /// Log time at which it ends if it is still ready: `timeouts.start` before the first lease, else `timeouts.total`.
+    /// Log time at which the execution times out if it is still ready: by `timeouts.start` before the first lease, and
+    /// by `timeouts.total` afterwards.
     #[must_use]
     pub fn ready_deadline(&self) -> Option<Timestamp> {
         let held_until = self.links.as_ref().and_then(|links| links.held_until);
@@ -243,7 +251,8 @@ impl Execution {
         };
         match self.started_at {
             None => start_after(self.due_at),
-            // No other worker can retry it, so a host that dies during an attempt must not hold up its run.
+            // No other host can retry this job, so the start timeout also applies to retries. Otherwise a dead host
+            // would block the whole run.
             Some(_) if self.host().is_some() => {
                 let start = start_after(self.state_since);
                 start.into_iter().chain(self.total_deadline()).min()
@@ -256,7 +265,7 @@ impl Execution {
 /// The history row of an execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinalExecution {
-    /// Its last image; `state` is final and the payload is inline, whatever its size.
+    /// The execution as it ended. `state` is final, and the payload is inline whatever its size.
     pub execution: Execution,
     pub reason: FinalReason,
     /// Log time of the end.
@@ -264,11 +273,12 @@ pub struct FinalExecution {
     /// JSON text that the worker returned (at most 64 KiB); empty: none.
     #[serde(with = "serde_bytes")]
     pub result: Vec<u8>,
-    /// Error, result or progress was cut.
+    /// Whether the error, result or progress was truncated.
     pub truncated: bool,
-    /// The latest execution that runs this dead letter again.
+    /// The latest replay of this dead letter.
     pub replayed_as: Option<ExecutionId>,
-    /// Among which dead letters it is counted ([`crate::history::DeadGroup`]); `None`: it is no dead letter, or older than groups.
+    /// The dead letter group ([`crate::history::DeadGroup`]) that counts this execution; `None` if it is not a dead
+    /// letter or predates groups.
     pub error_group: Option<u64>,
 }
 

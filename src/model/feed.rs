@@ -1,7 +1,6 @@
-//! The change feed: what happened, in the order of the log.
+//! Defines the change feed, which lists events in log order.
 //!
-//! Callers: `state` writes and reads it, `api` shows it. Invariant: an event holds names, not numbers, so it says the same
-//! after its tenant or queue was deleted.
+//! Invariant: an event stores tenant and queue names rather than numbers, so it stays readable after they are deleted.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,63 +11,64 @@ use crate::history::AuditRecord;
 use punctual_base::ids::{Kind, QueueId, ScheduleId, WorkerId};
 use punctual_base::time::Millis;
 
-/// Whether events are recorded, and where they are.
+/// The change feed's settings, and the history buckets that hold its events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedState {
     /// How long events are kept at least; `None`: the feed is off.
     pub retention: Option<Millis>,
-    /// Every event of a later entry than this is in `stretches`.
+    /// The log index after which `stretches` covers every event.
     pub from: u64,
-    /// Oldest first.
+    /// The ranges of log entries with stored events, oldest first.
     pub stretches: Vec<FeedStretch>,
 }
 
-/// Entries whose events lie in one bucket of history.
+/// A range of log entries whose events are stored in the same history bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedStretch {
     pub class: u8,
     pub bucket: u32,
-    /// Token of the last of them.
+    /// Log index of the last entry in the range.
     pub last: u64,
 }
 
-/// Events of one entry, in order.
+/// The events of one log entry, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRow {
     pub events: Vec<FeedEvent>,
 }
 
-/// One change.
+/// One event in the change feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedEvent {
     /// Who did what to which object.
     pub record: AuditRecord,
-    /// `None`: the event is an audit record and no more.
+    /// Details of the job; `None` if the event is only an audit record.
     pub work: Option<EventWork>,
 }
 
-/// What an event says of the execution or schedule that it is about.
+/// Details of the execution or schedule that a feed event concerns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventWork {
     pub queue: Option<QueueId>,
     pub kind: Option<Kind>,
     pub schedule: Option<ScheduleId>,
-    /// Why it was created, requeued, ended or skipped, as a word of the API.
+    /// The API's name for the reason why the job was created, requeued, ended or skipped.
     pub cause: Option<String>,
-    /// The latest attempt, and who had it.
+    /// The number of the latest attempt, and its worker.
     pub attempt: Option<(u32, WorkerId)>,
 }
 
-/// How far a consumer has read: `8123.4` is an event, `8123` all of that entry.
+/// A consumer's position in the change feed. `8123.4` is event 4 of log entry 8123, and `8123` is the end of that
+/// entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FeedPosition {
     pub token: u64,
-    /// Place of the event in its entry.
+    /// Index of the event within its log entry.
     pub event: u32,
 }
 
 impl FeedPosition {
-    /// Behind every event of an entry.
+    /// The position after all events of the given log entry.
     #[must_use]
     pub const fn after(token: u64) -> Self {
         Self {

@@ -1,6 +1,5 @@
-//! Rows about what has been: ledger, audit, chosen ids, unique keys.
-//!
-//! Callers: `state`, `api` reads.
+//! Defines the stored rows for occurrence history, the audit log, dead letter groups, client-chosen ids and unique
+//! keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,34 +8,34 @@ use crate::schedule::SkipRecord;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 
-/// One outcome of a schedule's nominal times.
+/// A row of a schedule's occurrence history: a finished run or a range of skipped times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerRow {
     /// An execution that ended.
     Ran {
-        /// Its nominal time; of one that was fired by hand, the log time at which that was.
+        /// The scheduled time or, for a manual run, the log time of the trigger.
         nominal_at: Timestamp,
-        /// Which schedule of the name.
+        /// Distinguishes the schedule from a deleted one with the same name.
         incarnation: u64,
         execution: ExecutionId,
-        /// Why it existed.
+        /// Why the execution was created.
         cause: Cause,
-        /// How it ended.
+        /// The execution's final state.
         state: ExecutionState,
         reason: FinalReason,
-        /// Log time.
+        /// Log time at which the execution ended.
         finished_at: Timestamp,
     },
     /// Nominal times that did not run.
     Skipped {
-        /// Which schedule of the name.
+        /// Distinguishes the schedule from a deleted one with the same name.
         incarnation: u64,
-        /// The run of them.
+        /// The range of skipped times, and the reason.
         record: SkipRecord,
     },
 }
 
-/// Who wants a change.
+/// Who issued a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Actor {
     /// The leader itself: firing, expiry, retention.
@@ -49,7 +48,7 @@ pub enum Actor {
 }
 
 impl Actor {
-    /// The word in answers and records.
+    /// The actor's name in API responses and audit records.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -63,10 +62,10 @@ impl Actor {
 /// One change by a person, or by the leader on a person's behalf (timed pauses, self-pauses).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// Log time.
+    /// Log time of the change.
     pub at: Timestamp,
     pub actor: Actor,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
     /// Id of the request.
     pub request_id: Option<String>,
@@ -79,20 +78,20 @@ pub struct AuditRecord {
     pub detail: Option<String>,
 }
 
-/// The audit chain after some link; all zeros before the first.
+/// A position in the audit log's hash chain. It is all zeros before the first link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainPoint {
-    /// Links so far.
+    /// Number of links so far.
     pub number: u64,
-    /// SHA-256 over the hash before it and the link's records.
+    /// SHA-256 over the previous hash and this link's records.
     pub hash: [u8; 32],
 }
 
-/// The audit records of one entry, tied to all before them.
+/// A link of the audit hash chain, covering the audit records of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditLink {
     pub point: ChainPoint,
-    /// Owner and slot of each record, in order: the rest of its key is the link's.
+    /// The tenant and slot of each record, in order. The rest of a record's key is the same as in the link's key.
     pub records: Vec<(TenantNo, u32)>,
 }
 
@@ -103,47 +102,49 @@ pub struct DeletedTenant {
     pub id: TenantId,
 }
 
-/// That a caller chose an execution id, and where the execution is.
+/// The lookup row of a client-chosen execution id, which says where the execution is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChosenId {
-    /// Hash of what the creator sent.
+    /// Hash of the submission that used the id.
     pub fingerprint: u64,
-    /// Once final: class and bucket of its history row. Below the watermark it counts as absent.
+    /// Once the execution has finished, the retention class and bucket of its history row. When that bucket expires,
+    /// the id counts as unused.
     pub history: Option<(u8, u32)>,
 }
 
-/// Who holds a unique key.
+/// The execution that holds a unique key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UniqueHolder {
     /// The open execution.
     pub execution: ExecutionId,
-    /// The one that waits for its end, and holds the key then.
+    /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
 }
 
-/// Dead letters of one tenant that failed alike, in one bucket of history.
+/// Summarises one tenant's dead letters with similar errors, within one history bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadGroup {
-    /// Type of their last error, or the way in which the last attempt ended.
+    /// The type of the last error, or the outcome of the last attempt.
     pub error_type: String,
-    /// First line of its message, without numbers, ids and quoted text.
+    /// First line of the error message, without numbers, ids and quoted text.
     pub message: String,
-    /// How many there are.
+    /// Number of dead letters in the group.
     pub count: u64,
-    /// Log time of the first one.
+    /// Log time of the first dead letter.
     pub first_at: Timestamp,
-    /// Log time of the latest one.
+    /// Log time of the latest dead letter.
     pub last_at: Timestamp,
-    /// Since when they have come without a break of an hour.
+    /// Start of the current streak of dead letters. A gap of one hour ends a streak.
     pub run_from: Timestamp,
-    /// How many have come since then.
+    /// Number of dead letters in the current streak.
     pub run_count: u64,
-    /// The latest one; `None`: it was discarded.
+    /// The latest dead letter; `None` if it was discarded.
     pub last: Option<ExecutionId>,
-    /// Kind of the latest one.
+    /// Job kind of the latest dead letter.
     pub kind: Option<Kind>,
-    /// In the row of those without a group of their own: how many groups the tenant has in the bucket.
+    /// The number of groups that the tenant has in this bucket. Set only in the catch-all row for dead letters without
+    /// their own group.
     pub groups: u32,
-    /// The queue that they were in; 0 for those without a group of their own.
+    /// The dead letters' queue; 0 in the catch-all row.
     pub queue: QueueNo,
 }

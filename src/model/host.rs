@@ -1,6 +1,5 @@
-//! Hosts: the values of the worker label `host` that the cluster has seen, for schedules that run once on each.
-//!
-//! Callers: the leader reports them, `state::hosts` keeps the rows, `api` shows them.
+//! Defines the stored list of hosts, for schedules that run once on every host. A host is a value of the worker label
+//! `host` that the leader has seen.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +13,7 @@ use punctual_base::{http_job, limits};
 
 /// The worker label that names a host.
 pub const LABEL: &str = "host";
-/// A worker that has not been seen for this long is forgotten, and a host with its last worker.
+/// A worker that has not been seen for this long is removed from its host. A host is removed with its last worker.
 pub const FORGET_AFTER: Millis = Millis(limits::HOST_FORGET_MS.max);
 /// How long a host has to start its execution before it is missed, unless the schedule has `timeouts.start`.
 pub const START_WITHIN: Millis = Millis::minutes(5);
@@ -22,25 +21,25 @@ pub const START_WITHIN: Millis = Millis::minutes(5);
 /// The settings of a schedule that runs once on every host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EachHost {
-    /// Hosts that run at a time; `None`: all.
+    /// Maximum number of hosts that run the job at the same time; `None`: no limit.
     pub max_parallel: Option<u32>,
     /// After this many hosts have failed, no further host starts. Missed hosts do not count.
     pub max_failures: Option<u32>,
 }
 
-/// The work that a worker claims.
+/// The queues, kinds and labels with which a host's worker claims jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostWorker {
-    /// Empty: all.
+    /// The queues that the worker serves; empty means all.
     pub queues: BTreeSet<QueueId>,
-    /// `None`: all.
+    /// The job kinds that the worker handles; `None` means all.
     pub kinds: Option<BTreeSet<Kind>>,
-    /// Including [`LABEL`].
+    /// The worker's labels, including [`LABEL`].
     pub labels: Labels,
 }
 
 impl HostWorker {
-    /// Whether it would claim this job.
+    /// Whether the worker would claim this job.
     #[must_use]
     pub fn takes(&self, queue: &QueueId, job: &JobTemplate) -> bool {
         (self.queues.is_empty() || self.queues.contains(queue))
@@ -71,34 +70,34 @@ pub fn admits(
         && !(is_own_work && http_job::has_label(labels))
 }
 
-/// The host that a worker's labels name. A list of values, or `*`, names none.
+/// The host name in a worker's labels; `None` if the label is missing, a list of values or `*`.
 #[must_use]
 pub fn name_in(labels: &Labels) -> Option<&str> {
     let name = labels.get(LABEL)?;
     (!name.is_empty() && name != "*" && !name.contains([',', '\0'])).then_some(name)
 }
 
-/// A host's row.
+/// A stored host, with the workers seen on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
     /// The tenant that its workers serve; `None`: all tenants.
     pub tenant: Option<TenantNo>,
     pub name: String,
-    /// Log time.
+    /// Log time at which the host was first recorded.
     pub first_seen_at: Timestamp,
-    /// Its different workers, each with the log time at which it was last reported. The latest is last.
+    /// The host's distinct worker configurations, each with the log time of its last report, oldest first.
     pub workers: Vec<(HostWorker, Timestamp)>,
 }
 
 impl Host {
-    /// Drops the workers that are forgotten at `now`. Returns `None` if none is left.
+    /// Drops the workers that have not been seen for [`FORGET_AFTER`]. Returns `None` if none is left.
     #[must_use]
     pub fn known_at(mut self, now: Timestamp) -> Option<Self> {
         self.workers.retain(|(_, at)| now < at.plus(FORGET_AFTER));
         (!self.workers.is_empty()).then_some(self)
     }
 
-    /// Whether all its workers are forgotten at `now`.
+    /// Whether none of the host's workers has been seen for [`FORGET_AFTER`].
     #[must_use]
     pub fn is_forgotten(&self, now: Timestamp) -> bool {
         self.last_seen_at().plus(FORGET_AFTER) <= now
@@ -122,7 +121,7 @@ impl Host {
 /// Without workers, it deletes the rows of the hosts that are forgotten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteHosts {
-    /// The tenant that they serve; `None`: all tenants.
+    /// The tenant that the workers serve; `None`: all tenants.
     pub tenant: Option<TenantNo>,
     pub workers: Vec<HostWorker>,
 }

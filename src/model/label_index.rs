@@ -1,4 +1,4 @@
-//! The labels that a tenant has chosen to index, so that a search by one of them does not scan its executions.
+//! Defines label indexes, which let a tenant search its executions by a chosen label without scanning them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,12 @@ use punctual_base::ids::{TenantId, TenantNo};
 /// A tenant's indexed labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelIndex {
-    /// By label name.
+    /// The state of each index, by label name.
     pub labels: BTreeMap<String, LabelState>,
     /// Whether the pass over existing executions has finished the open ones and reached history.
     pub in_history: bool,
-    /// The key at which that pass continues; empty at the start of either part.
+    /// The key at which the pass over existing executions continues; empty at the start of the open executions and of
+    /// history.
     pub cursor: Vec<u8>,
 }
 

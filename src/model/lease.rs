@@ -1,7 +1,7 @@
-//! Leases: the time-limited exclusive right of one worker to one attempt.
+//! Defines leases: a worker's exclusive, time-limited right to run one attempt. Each lease is a row in the live column
+//! family, and every node keeps all leases in memory.
 //!
-//! Callers: `state`, `leader` (deadline wheel), `api`. One row each in the live family, all held in memory on
-//! every node. Invariant: at most one per execution; its token is larger than that of any earlier one.
+//! Invariant: an execution has at most one lease, whose fencing token is larger than that of any earlier lease.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,60 +21,60 @@ pub struct Lease {
     pub attempt: u32,
     /// Log index of the granting entry plus the index base.
     pub fencing_token: u64,
-    /// Who has it.
+    /// The worker that holds the lease.
     pub worker: WorkerId,
-    /// The claim that got it: a repeated claim finds it again.
+    /// The claim's request id, so that a repeated claim returns the same lease.
     pub request_id: Option<String>,
     /// Concurrency key whose slot it uses.
     pub concurrency_key: Option<String>,
     /// Log time of the grant.
     pub granted_at: Timestamp,
-    /// Length asked for; each renewal gives at least this again.
+    /// The requested lease duration. Each renewal grants at least this much again.
     pub duration: Millis,
-    /// Log time at which it ends unless renewed. The effective deadline is
-    /// max(this, took_office_at + duration): an election by itself expires nothing.
+    /// Log time at which the lease ends unless renewed. The effective deadline is at least `duration` after the current
+    /// leader took over, so an election alone expires no lease.
     pub deadline_at: Timestamp,
-    /// Log time at which `timeouts.attempt` ends it; `None`: never.
+    /// Log time at which `timeouts.attempt` ends the lease; `None`: never.
     pub attempt_deadline_at: Option<Timestamp>,
-    /// Log time at which `timeouts.total` ends it; `None`: never.
+    /// Log time at which `timeouts.total` ends the lease; `None`: never.
     pub total_deadline_at: Option<Timestamp>,
     /// Log time by which the worker must confirm the start (first renewal); `None`: confirmed or not asked for.
     pub confirm_by_at: Option<Timestamp>,
-    /// A cancel was requested: told on the next renewal answer.
+    /// Whether cancellation was requested. The next renewal response informs the worker.
     pub cancel_requested: bool,
     /// Last progress (JSON text, at most 16 KiB); empty: none yet under this lease.
     #[serde(with = "serde_bytes")]
     pub progress: Vec<u8>,
-    /// Slots of its concurrency key that it takes; `None`: one.
+    /// Number of concurrency key slots that the lease uses; `None`: one.
     pub key_slots: Option<u32>,
-    /// Its log; `None` until the worker sends output.
+    /// The state of the attempt's log; `None` until the worker sends output.
     pub log: Option<LogState>,
-    /// Log time at which the attempt next passes a `running_longer_than`; `None`: never.
+    /// Log time at which the attempt next exceeds a `running_longer_than` notification threshold; `None`: never.
     pub overdue_at: Option<Timestamp>,
 }
 
 impl Lease {
-    /// The deadline with the grace that the last taking of office gives.
+    /// The lease's deadline, including the grace period after the latest change of leadership.
     #[must_use]
     pub fn effective_deadline(&self, took_office_at: Timestamp) -> Timestamp {
         self.deadline_at.max(took_office_at.plus(self.duration))
     }
 
-    /// The start confirmation's deadline, with a fresh window after the last taking of office.
+    /// The deadline for confirming the start. The period restarts after a change of leadership.
     fn effective_confirm_by(&self, took_office_at: Timestamp) -> Option<Timestamp> {
         let by = self.confirm_by_at?;
         Some(by.max(took_office_at.plus(by.since(self.granted_at))))
     }
 
-    /// The first instant at which something ends this lease without a call from its worker.
+    /// The earliest deadline at which the lease ends unless its worker reports.
     #[must_use]
     pub fn ends_at(&self, took_office_at: Timestamp) -> Timestamp {
         self.first_bound(took_office_at).0
     }
 
-    /// The first instant at which something ends this lease without a call from its worker, and how its attempt ends
-    /// then. The lease lives strictly before it. Of bounds at one instant, the wider one decides: total, attempt,
-    /// start confirmation, deadline.
+    /// The earliest deadline at which the lease ends unless its worker reports, and the attempt's outcome in that case.
+    /// The lease is valid strictly before that time. Ties are resolved in this order: total timeout, attempt timeout,
+    /// start confirmation, lease expiry.
     #[must_use]
     pub fn first_bound(&self, took_office_at: Timestamp) -> (Timestamp, AttemptOutcome) {
         let mut first = (

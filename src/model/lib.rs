@@ -1,8 +1,7 @@
-//! The nouns as plain data.
+//! Defines the stored data and the commands as plain types, with only small helper methods.
 //!
-//! Purpose: what is stored and what commands carry, without behaviour beyond small derivations.
-//! Callers: everything but `time` and `ids`. Stored types follow the rules of [`punctual_base::record`]: they only grow, at
-//! their end, and have no skipped, flattened or untagged fields.
+//! Invariant: stored types follow the rules of [`punctual_base::record`]. Fields are only appended, and none is
+//! skipped, flattened or untagged.
 
 #![cfg_attr(
     test,

@@ -1,7 +1,6 @@
-//! The output of jobs: its stored rows, and the commands that limit and delete it.
+//! Defines the stored rows for job output, and the commands that limit and delete it.
 //!
 //! Each lease has one log, a stream of bytes that its worker numbers from 0. Offsets that no chunk covers were dropped.
-//! Callers: `state`, the leader's sweep, `api`.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,7 @@ use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
 
 /// Bytes that a log keeps unless its queue sets another limit.
 pub const DEFAULT_MAX_BYTES: u64 = 1 << 20;
-/// Most uncompressed bytes in a chunk.
+/// Maximum uncompressed size of a chunk, in bytes.
 pub const CHUNK_BYTES_MAX: usize = 16 * 1024;
 /// A shorter chunk counts as this many bytes, so that a limit on bytes also limits the number of rows.
 pub const CHUNK_COST_MIN: u64 = 64;
@@ -34,7 +33,7 @@ impl LogChunk {
         self.offset.saturating_add(self.len.into())
     }
 
-    /// What it counts against limits, in bytes.
+    /// The number of bytes that the chunk counts as against the log limits.
     #[must_use]
     pub fn cost(&self) -> u64 {
         u64::from(self.len).max(CHUNK_COST_MIN)
@@ -57,14 +56,14 @@ pub struct LogState {
 pub struct LogExpiry {
     pub tenant: TenantNo,
     pub execution: ExecutionId,
-    /// First and last fencing token. A later execution with the same id has larger ones.
+    /// The first and last fencing token of the leases. A later execution with the same id has larger tokens.
     pub tokens: (u64, u64),
-    /// When this class and bucket of history expires. `None`: now.
+    /// The retention class and history bucket with which the logs expire; `None`: delete them now.
     pub place: Option<(u8, u32)>,
 }
 
 impl LogExpiry {
-    /// For all logs of an execution that has ended; `None` if it has none.
+    /// The expiry of all logs of a finished execution; `None` if it has no logs.
     #[must_use]
     pub fn of(execution: &Execution, place: Option<(u8, u32)>) -> Option<Self> {
         let logged = execution.attempts.iter().filter(|a| a.log_bytes > 0);

@@ -1,7 +1,5 @@
-//! Notices: what is told, of whom, and how.
-//!
-//! Callers: `model::schedule`, `state::notices`, `validate::convert`. A notice is an execution like any other; here is what a person
-//! asked for, and what a schedule remembers of what it told.
+//! Defines notification settings, and the state that remembers which notifications were sent. A notification itself is
+//! an ordinary execution.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,28 +10,28 @@ use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::NoticeEvent;
 
-/// Which notices a schedule or an execution gives, and the executions that they are.
+/// The notification settings of a schedule or execution: which events to report, and the jobs that deliver them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notify {
-    /// What is told.
+    /// The events to report.
     pub on: BTreeSet<NoticeEvent>,
-    /// Without a success for so long a schedule says so; `None`: it does not.
+    /// Notify when the schedule has had no success for this long; `None`: disabled.
     pub not_succeeded_within: Option<Millis>,
-    /// Of one schedule and event there is at most one notice in this time.
+    /// Minimum time between two notifications for the same schedule and event.
     pub at_most_every: Millis,
-    /// Queue of the notices; created if it does not exist.
+    /// The queue for notification jobs, which is created if it does not exist.
     pub queue: QueueId,
-    /// Handler that their worker must have.
+    /// The kind of the notification jobs.
     pub kind: Kind,
-    /// Labels that their worker must show.
+    /// Labels that a worker needs to claim the notification jobs.
     pub requires: BTreeMap<String, String>,
-    /// JSON text of their payload in front of the event.
+    /// The JSON text that precedes the event in the notification's payload.
     #[serde(with = "serde_bytes")]
     pub before: Vec<u8>,
-    /// JSON text behind the event.
+    /// The JSON text that follows the event in the notification's payload.
     #[serde(with = "serde_bytes")]
     pub after: Vec<u8>,
-    /// An attempt that runs this long is reported; `None`: it is not.
+    /// Notify when an attempt has run for this long; `None`: disabled.
     pub running_longer_than: Option<Millis>,
     /// Channels of the job's tenant that are notified.
     pub channels: BTreeSet<ChannelId>,
@@ -47,7 +45,7 @@ impl Notify {
     }
 }
 
-/// What one destination was sent about one schedule, kind or circuit breaker.
+/// The latest notifications sent to one destination about one schedule, kind or circuit breaker, by event.
 pub type Memory = BTreeMap<NoticeEvent, Told>;
 
 /// Whether a success after this event counts as a recovery.
@@ -71,22 +69,22 @@ pub fn has_problem(memory: &Memory) -> bool {
     all.any(|(event, told)| is_problem(*event) && told.at.is_some())
 }
 
-/// What a schedule remembers of its notices about one event.
+/// Tracks the notifications sent for one type of event, to limit their rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// Log time of the latest notice.
+    /// Log time of the latest notification.
     pub at: Option<Timestamp>,
-    /// How often there was none since, because that one was too short ago or there was no room.
+    /// Number of notifications suppressed since the latest one, because of `at_most_every` or a quota.
     pub left_out: u64,
 }
 
-/// The watch over a schedule that has to succeed every so often.
+/// The timer for a schedule's `not_succeeded_within` notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// How long it may go without a success.
+    /// Maximum time without a successful run.
     pub within: Millis,
-    /// Since when it has: the last success, or the beginning of the watch.
+    /// The time of the last success, or the time when monitoring began.
     pub since: Timestamp,
-    /// Its entry in the due index, at or before the time at which it sounds; `None`: it has sounded.
+    /// The timer's entry in the due index, at or before the deadline; `None` once the alarm has fired.
     pub due_key: Option<DueKey>,
 }

@@ -1,10 +1,11 @@
-//! Operations: one piece of bulk work, such as the replay of four hundred dead letters.
+//! Defines bulk operations, such as replaying all dead letters that match a filter. Every node keeps all operations in
+//! memory.
 //!
-//! Callers: `state` moves the record, `leader` reads it to make the next step, `api` shows it. Every node holds all of them in
-//! memory. Invariants:
-//! 1. `cursor` is the place up to which everything that the operation finds is dealt with. It moves in the entry that does it, compared
-//!    and swapped on `steps`: a step that is repeated changes nothing.
-//! 2. It finds only what was there before it and was not changed since: what has a smaller revision than its name.
+//! Invariants:
+//! 1. Every matching object up to `cursor` has been processed. The log entry that processes objects also moves the
+//!    cursor, with a compare-and-swap on `steps`, so a repeated step changes nothing.
+//! 2. An operation affects only objects that existed before it and have not changed since: those whose revision is
+//!    smaller than the operation's id.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,102 +17,102 @@ use punctual_base::ids::{QueueId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{CancelMode, ExecutionState, OperationAction};
 
-/// Operations that a tenant may have under way.
+/// Maximum number of operations in progress per tenant.
 pub const UNDER_WAY_MAX: u64 = punctual_base::limits::OPERATIONS_MAX.max;
-/// Operations that the cluster keeps; for one more, the oldest that has ended goes.
+/// Maximum number of operations that the cluster keeps. Beyond it, the oldest finished operation is removed.
 pub const KEPT_MAX: usize = punctual_base::limits::OPERATIONS_KEPT.longest();
-/// How long one is kept after its end.
+/// How long a finished operation is kept.
 pub const KEEP: Millis = Millis::days(30);
-/// Executions of one operation that are open at a time: more of them would stand in the way of other work.
+/// Maximum number of open executions per operation, so that an operation does not crowd out other jobs.
 pub const OPEN_MAX: u64 = 1_000;
-/// Executions after which the share of failures says something.
+/// Minimum number of attempted executions for the failure rate to be meaningful.
 const JUDGED_FROM: u64 = 10;
 
-/// Which work of a tenant is meant; `None` and an empty list: any.
+/// The filter that selects a bulk operation's objects. `None` and an empty list match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
     /// States of executions.
     pub states: Vec<ExecutionState>,
     /// The schedule that made the execution.
     pub schedule: Option<ScheduleId>,
-    /// The queue, also one of this name that was deleted.
+    /// The queue name, which also matches deleted queues of that name.
     pub queue: Option<String>,
-    /// The handler.
+    /// The job kind.
     pub kind: Option<String>,
-    /// A label, and its value unless any will do.
+    /// A label name and, optionally, the value that it must have.
     pub label: Option<(String, Option<String>)>,
     /// The group of dead letters.
     pub group: Option<u64>,
-    /// Due at or after it.
+    /// Matches executions due at or after this time.
     pub due_from: Option<Timestamp>,
-    /// Due before it.
+    /// Matches executions due before this time.
     pub due_to: Option<Timestamp>,
     /// The operation that made the execution.
     pub operation: Option<OperationId>,
 }
 
-/// The nominal times that a backfill runs: those of the schedule of its selection.
+/// The period and options of a backfill. The operation's selection names the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillRange {
-    /// The first one at the earliest.
+    /// Start of the period (inclusive).
     pub from: Timestamp,
-    /// All are before it.
+    /// End of the period (exclusive).
     pub to: Timestamp,
-    /// Instead of the schedule's own policy. Under any but `Allow` they run one after the other.
+    /// Overrides the schedule's overlap policy. With any policy but `Allow`, the times run one after another.
     pub overlap: Option<Overlap>,
     /// Leave out the times that have a successful or an open execution.
     pub skip_succeeded: bool,
-    /// Also run the schedule's descendants, and the parents that any of them lacks.
+    /// Also run the schedule's descendants, and any parent runs that they are missing.
     pub chain: bool,
 }
 
 impl BackfillRange {
-    /// The cursor behind all its times.
+    /// The operation's cursor after the last time of the period.
     #[must_use]
     pub const fn end(&self) -> [u8; 8] {
         self.to.millis().to_be_bytes()
     }
 }
 
-/// What an update gives each schedule; `None`: that stays. Nothing here moves an occurrence, so apply needs no plan for it.
+/// The settings that a bulk update changes in each schedule; `None` leaves a setting unchanged. None of them affects
+/// scheduled times, so no replanning is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChanges {
-    /// Created if it does not exist.
+    /// The new queue, which is created if it does not exist.
     pub queue: Option<QueueId>,
-    /// 0–9.
+    /// The new priority, 0–9.
     pub priority: Option<u8>,
-    /// The whole policy.
+    /// Replaces the whole retry policy.
     pub retry: Option<RetryPolicy>,
-    /// All three.
+    /// Replaces all three timeouts.
     pub timeouts: Option<Timeouts>,
 }
 
-/// What somebody wants done, to what, and how carefully.
+/// The definition of a bulk operation: its action, filter and safety limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationSpec {
-    /// What is done.
     pub action: OperationAction,
     pub selection: Selection,
-    /// Things dealt with in a second, at most.
+    /// Maximum number of items processed per second.
     pub rate: u32,
-    /// Executions that it makes first; it goes on when each has been tried. 0: none.
+    /// Number of trial executions to create first. The operation continues once each has been attempted; 0: no trial.
     pub canary: u32,
-    /// It pauses itself when more of the executions that it makes fail at first, in percent.
+    /// The operation pauses itself when more than this percentage of its executions fail their first attempt.
     pub max_failed: u32,
     /// How running executions are cancelled.
     pub mode: CancelMode,
-    /// What a backfill runs.
+    /// For a backfill, the period to run.
     pub range: Option<BackfillRange>,
-    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    /// Time over which the operation ramps up to `rate`, after its start and after each resume.
     pub ramp: Millis,
-    /// What an update changes.
+    /// For a schedule update, the settings to change.
     pub changes: Option<ScheduleChanges>,
 }
 
 impl OperationSpec {
     /// The action and its filter as one line for the audit log, such as `replay queue="mail" kind="welcome"`.
     ///
-    /// Apply stores this text, so a change to it needs a new feature level.
+    /// The state machine stores this text, so a change to it needs a new feature level.
     #[must_use]
     pub fn summary(&self) -> String {
         let filter = &self.selection;
@@ -150,51 +151,50 @@ impl OperationSpec {
     }
 }
 
-/// What the deletion of a tenant remembers.
+/// The extra state of an operation that deletes a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantDeletion {
-    /// The operation is still shown when the tenant is gone.
+    /// The tenant's name, so that the operation can still be shown after the tenant is gone.
     pub tenant: TenantId,
-    /// Nothing is removed before this.
+    /// No data is removed before this time.
     pub hold_until: Timestamp,
-    /// The pause that the tenant had, which an abort brings back.
+    /// The tenant's pause before the deletion, which an abort restores.
     pub paused: Option<PauseInfo>,
 }
 
-/// Where an operation stands.
+/// The state of a bulk operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationState {
-    /// It goes on.
     Running,
-    /// It waits for somebody.
+    /// Stopped until a user resumes the operation.
     Paused(PauseInfo),
-    /// Everything is dealt with.
+    /// All items have been processed.
     Done {
-        /// Log time.
+        /// Log time of completion.
         at: Timestamp,
     },
-    /// Somebody ended it; what was done stays done.
+    /// A user aborted the operation. Processed items are not rolled back.
     Aborted {
-        /// Log time.
+        /// Log time of the abort.
         at: Timestamp,
     },
 }
 
-/// What became of the executions that an operation made.
+/// Counts the executions that a bulk operation created, by progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// How many there are.
+    /// Executions created.
     pub made: u64,
-    /// How many are final.
+    /// Executions that have finished.
     pub ended: u64,
-    /// How many have had their first attempt, or ended without one.
+    /// Executions that have had their first attempt, or ended without one.
     pub tried: u64,
-    /// How many failed at it.
+    /// Executions whose first attempt failed.
     pub failed: u64,
 }
 
 impl Tally {
-    /// What has come since `before`.
+    /// The increase of each counter since `before`.
     fn since(self, before: Self) -> Self {
         Self {
             made: self.made.saturating_sub(before.made),
@@ -208,47 +208,45 @@ impl Tally {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
-    /// Whose work it is about.
+    /// The tenant whose objects the operation changes.
     pub tenant: TenantNo,
-    /// What was asked for.
     pub spec: OperationSpec,
-    /// Who asked.
+    /// Who created the operation.
     pub by: Actor,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Log time.
+    /// Log time of creation.
     pub created_at: Timestamp,
-    /// Where it stands.
     pub state: OperationState,
-    /// What matched when it was made.
+    /// Number of objects that matched when the operation was created.
     pub matched: u64,
-    /// There was more than that.
+    /// Whether counting stopped early, so that more than `matched` objects matched.
     pub at_least: bool,
-    /// Steps carried out.
+    /// Number of steps applied so far.
     pub steps: u64,
-    /// The end of the key of what was dealt with last; empty: nothing yet.
+    /// The key suffix of the last item processed; empty before the first.
     #[serde(with = "serde_bytes")]
     pub cursor: Vec<u8>,
-    /// Things that it changed, or that were so already.
+    /// Number of items that were changed or already had the requested state.
     pub done: u64,
-    /// Things that were refused.
+    /// Number of items that were rejected.
     pub refused: u64,
-    /// Why, the last time.
+    /// The reason for the latest rejection.
     pub refusal: Option<Refusal>,
-    /// Why the next thing cannot be dealt with yet.
+    /// Why the next item cannot be processed yet.
     pub waits_for: Option<Refusal>,
-    /// The executions that it made.
+    /// Counts of the executions that the operation created.
     pub executions: Tally,
-    /// What they were when somebody last let it go on.
+    /// The value of `executions` at the last resume.
     pub resumed_from: Tally,
-    /// Log time at which that was.
+    /// Log time of the last resume.
     pub resumed_at: Option<Timestamp>,
-    /// Set if it deletes its tenant.
+    /// Set if the operation deletes its tenant.
     pub deletion: Option<TenantDeletion>,
 }
 
 impl Operation {
-    /// Log time of its end.
+    /// Log time at which the operation finished or was aborted.
     #[must_use]
     pub const fn ended_at(&self) -> Option<Timestamp> {
         match self.state {
@@ -257,13 +255,13 @@ impl Operation {
         }
     }
 
-    /// Whether an execution or schedule of this revision was there before it, and nobody changed it since.
+    /// Whether an execution or schedule with this revision existed before the operation and has not changed since.
     #[must_use]
     pub fn is_about(&self, revision: Revision) -> bool {
         revision < self.id.0
     }
 
-    /// Things that it may deal with in a second at `now`: it grows evenly over the ramp, from one.
+    /// The items allowed per second at `now`. The rate grows linearly over the ramp, starting at one.
     #[must_use]
     pub fn rate_at(&self, now: Timestamp) -> u32 {
         let OperationSpec { rate, ramp, .. } = self.spec;
@@ -273,7 +271,7 @@ impl Operation {
         grown.map_or(rate, |grown| grown.min(rate)).max(1)
     }
 
-    /// Whether it takes steps at `now`.
+    /// Whether the operation is running at `now` and is not in a tenant deletion's hold period.
     #[must_use]
     pub fn goes_on(&self, now: Timestamp) -> bool {
         let is_held = self
@@ -283,7 +281,8 @@ impl Operation {
         self.state == OperationState::Running && !is_held
     }
 
-    /// Whether it is the backfill of a chain and waits for all its runs: after the times of its trial, and after its last time.
+    /// Whether this is a chain backfill that is waiting for all its runs to end. It waits after its canary times and
+    /// after its last time.
     #[must_use]
     pub fn awaits_chain(&self) -> bool {
         let Some(range) = self.spec.range.filter(|range| range.chain) else {
@@ -293,7 +292,7 @@ impl Operation {
         (ends_trial || self.cursor == range.end()) && self.executions.made > self.executions.ended
     }
 
-    /// How many executions it may make now.
+    /// The number of executions that the operation may create now.
     #[must_use]
     pub fn room(&self) -> u64 {
         if self.awaits_chain() {
@@ -308,7 +307,7 @@ impl Operation {
         OPEN_MAX.saturating_sub(open)
     }
 
-    /// Why it must not go on by itself: too many of its executions fail.
+    /// The reason to pause the operation automatically, if too many of its executions have failed.
     #[must_use]
     pub fn objection(&self) -> Option<String> {
         let Tally { tried, failed, .. } = self.executions.since(self.resumed_from);

@@ -1,6 +1,5 @@
-//! Policies that schedules, executions and queues carry.
-//!
-//! Callers: `model::{schedule, execution, queue}`, `state`, `leader`, `api`. Defaults are those of the HTTP contract.
+//! Defines the retry, timeout, misfire, overlap and rate policies of schedules, executions and queues. Their defaults
+//! are those of the HTTP API.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,19 +10,19 @@ pub use punctual_base::vocabulary::{Misfire, PastPolicy};
 /// When and how often a failed attempt is tried again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
-    /// Attempts in all, 1–100,000.
+    /// Maximum number of attempts, including the first: 1–100,000.
     pub max_attempts: u32,
     /// Delay after the first failure.
     pub initial_backoff: Millis,
-    /// Thousandths by which the delay grows per attempt: 1,000–100,000 (1.0–100.0).
+    /// Factor by which the delay grows per attempt, in thousandths: 1,000–100,000 (1.0–100.0).
     pub multiplier_milli: u32,
-    /// Bound of the delay, jitter included; at most 30 days.
+    /// Maximum delay, including jitter; at most 30 days.
     pub max_backoff: Millis,
     /// Thousandths of the delay that jitter may take off or add, 0–1,000.
     pub jitter_milli: u32,
-    /// No new attempt later than this after the first lease; `None`: no bound.
+    /// No new attempt starts later than this after the first lease; `None`: no limit.
     pub max_elapsed: Option<Millis>,
-    /// Lease losses in a row that make the execution poison, 1–1,000.
+    /// Number of consecutive lease losses after which the execution is dead-lettered as `poison`, 1–1,000.
     pub max_lease_losses: u32,
     /// Error types that are never retried.
     pub non_retryable: Vec<String>,
@@ -48,7 +47,7 @@ impl RetryPolicy {
     /// Whether the backoffs of an execution that keeps failing add up to more than `span`, jitter aside.
     #[must_use]
     pub fn outlasts(&self, span: Millis) -> bool {
-        /// Later backoffs are taken to be like this one.
+        /// Number of backoffs to compute exactly. Later backoffs are assumed to equal the last of them.
         const ADDED_UP: u32 = 64;
         let first = (1..self.max_attempts.min(ADDED_UP)).map(|n| self.backoff(n).0);
         let later = u64::from(self.max_attempts.saturating_sub(ADDED_UP));
@@ -73,7 +72,7 @@ impl RetryPolicy {
                 break;
             }
             let grown = delay * u128::from(self.multiplier_milli) / 1_000;
-            // A tiny delay whose growth rounds away would loop without moving.
+            // Add at least 1 ms, because rounding would otherwise keep a tiny delay from ever growing.
             delay = if grown == delay {
                 delay + 1
             } else {
@@ -83,9 +82,9 @@ impl RetryPolicy {
         Millis(u64::try_from(delay.min(max)).unwrap_or(u64::MAX))
     }
 
-    /// [`RetryPolicy::backoff`] moved by jitter: `draw` is uniform over all of `u32` and chosen by the leader
-    /// before proposing, so that every node computes the same. The result never exceeds `max_backoff`, and is zero only when the
-    /// backoff is.
+    /// [`RetryPolicy::backoff`] with jitter applied. `draw` is a uniformly random `u32` that the leader puts in the
+    /// command, so every node computes the same delay. The result never exceeds `max_backoff`, and is zero only if the
+    /// backoff is zero.
     #[must_use]
     pub fn jittered_backoff(&self, n: u32, draw: u32) -> Millis {
         let base = self.backoff(n).0;
@@ -97,40 +96,40 @@ impl RetryPolicy {
     }
 }
 
-/// Bounds on how long an execution may take. The first one reached decides.
+/// Limits on how long an execution may take. The first limit reached applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeouts {
-    /// From due time to first lease; then `expired`.
+    /// Maximum time from the due time to the first lease. After it, the execution is `expired`.
     pub start: Option<Millis>,
-    /// From grant to report, each attempt.
+    /// Maximum duration of each attempt, from grant to report.
     pub attempt: Option<Millis>,
-    /// From first lease to final state.
+    /// Maximum time from the first lease to the final state.
     pub total: Option<Millis>,
 }
 
-/// Keeps ready work for some workers, for a time.
+/// Reserves a ready execution for preferred workers, for a limited time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Preference {
-    /// What they show.
+    /// The labels of the preferred workers.
     pub labels: Labels,
-    /// From the time of its place in the line until any worker may have it.
+    /// Time after the execution's ready queue timestamp at which any worker may claim it.
     pub wait: Millis,
 }
 
 /// The misfire policy of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MisfirePolicy {
-    /// What runs of a gap.
+    /// Which missed occurrences run.
     pub policy: Misfire,
-    /// Lateness of the oldest undecided occurrence above which the policy takes the gap.
+    /// The policy applies once the oldest unhandled occurrence is later than this.
     pub threshold: Millis,
     /// How far back misfires still run; `None`: the policy's own default.
     pub catch_up_window: Option<Millis>,
-    /// Most executions that `fire_all` creates for one gap.
+    /// Maximum number of executions that `fire_all` creates for one series of missed times.
     pub catch_up_max: u32,
     /// Occurrences created per `catch_up_rate_per` while catching up.
     pub catch_up_rate: u32,
-    /// See `catch_up_rate`.
+    /// The period of `catch_up_rate`.
     pub catch_up_rate_per: Millis,
 }
 
@@ -150,29 +149,28 @@ impl Default for MisfirePolicy {
 /// What to do when an occurrence arrives while an execution of its schedule is open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overlap {
-    /// Create it beside the open ones, up to `max_open`.
+    /// Run concurrently with the open executions, up to `max_open`.
     #[default]
     Allow,
-    /// Record a skip with the blocker.
+    /// Skip the occurrence, and record which execution blocked it.
     Skip,
-    /// Keep one for later, the first that comes.
+    /// Keep the first overlapping occurrence to run later.
     BufferOne,
-    /// Keep up to `buffer` for later; they run one after the other.
+    /// Keep up to `buffer` occurrences to run later, one after another.
     Buffer,
-    /// Ask what runs to stop; the newest one starts when that has ended.
+    /// Ask the running execution to stop. The newest occurrence starts once it has ended.
     CancelRunning,
 }
 
 /// The overlap policy of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlapPolicy {
-    /// What happens.
     pub policy: Overlap,
-    /// Most open executions of the schedule under `Allow`, 1–1,000; one more is skipped as `overlap`.
+    /// Maximum number of open executions under `Allow`, 1–1,000. Further occurrences are skipped as `overlap`.
     pub max_open: u32,
-    /// Most that `Buffer` keeps for later; 0 under another policy.
+    /// Maximum number of occurrences that `Buffer` keeps for later; 0 under other policies.
     pub buffer: u32,
-    /// When the buffer is full, the oldest one in it gives way, not the new one.
+    /// Whether a full buffer drops its oldest occurrence instead of the new one.
     pub drops_oldest: bool,
 }
 
@@ -187,35 +185,36 @@ impl Default for OverlapPolicy {
     }
 }
 
-/// A durable pause: who, why, since and until when.
+/// A stored pause, with its author, reason, start and optional end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseInfo {
-    /// Who asked.
+    /// Who requested the pause.
     pub by: String,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
     /// Log time of the pause.
     pub since: Timestamp,
-    /// Log time at which it ends by itself; `None`: on resume only.
+    /// Log time at which the pause ends automatically; `None`: only a resume ends it.
     pub until: Option<Timestamp>,
 }
 
 impl PauseInfo {
-    /// Whether it still holds at log time `now`: a timed pause ends at `until` even before anybody removes it.
+    /// Whether the pause is in effect at log time `now`. A timed pause ends at `until`, even if it is still stored.
     #[must_use]
     pub fn holds_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }
 
-/// A rate: `count` per `per`, with at most `burst` at once. Decided by GCRA on log time.
+/// A rate limit of `count` grants in each period `per`, with bursts of up to `burst`. It is enforced in log time with
+/// the generic cell rate algorithm (GCRA).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimit {
     /// Grants allowed in `per`, 1 or more.
     pub count: u32,
-    /// The span, at least 1 ms.
+    /// The period, at least 1 ms.
     pub per: Millis,
-    /// Grants allowed at one instant after a rest, 1 or more (default 1).
+    /// Grants allowed at once after an idle period, 1 or more (default 1).
     pub burst: u32,
 }
 

@@ -1,7 +1,8 @@
-//! Schedules that run elsewhere: their providers, what is known of them, and the operations that change them.
+//! Defines the stored state of schedules that run in external schedulers: their providers, their observed jobs, and the
+//! operations that change them. None of it is kept in memory.
 //!
-//! Callers: `desired::steps`, `state::control`, `control`. None of it is held in memory. Instants are log time unless they
-//! say otherwise. Fields that `wire` shows under the same name are explained there.
+//! Timestamps are log time unless stated otherwise. Fields with a counterpart of the same name in `wire` are documented
+//! there.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub use punctual_base::vocabulary::{
     StepKind, StepPurpose, StepStatus,
 };
 
-/// What only the manifest of a schedule at a provider says.
+/// Manifest options that apply only to schedules at an external provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignOptions {
     pub external_name: String,
@@ -24,7 +25,7 @@ pub struct ForeignOptions {
     pub ignore_fields: Vec<String>,
 }
 
-/// Its rate and its breaker are those of its queue.
+/// The settings of an external provider. Its rate limit and circuit breaker are stored with its queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderSettings {
     pub kind: ProviderType,
@@ -54,10 +55,10 @@ pub struct ProviderInstance {
     pub resolved_total_ms: u64,
 }
 
-/// Its instants are calendar time, by the provider's clock.
+/// A job as read from a provider. Its timestamps are calendar time, from the provider's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedJob {
-    /// Canonical JSON.
+    /// The job's definition as canonical JSON.
     pub spec: String,
     pub enabled: bool,
     pub owner: Option<String>,
@@ -66,22 +67,23 @@ pub struct ObservedJob {
     pub duplicate: bool,
     pub changed_at: Option<Timestamp>,
     pub last_run_at: Option<Timestamp>,
-    /// The leader's verdict on the job's run history. Only changes of it are logged, not every run.
+    /// A problem that the leader found in the job's run history. Only changes of this field are replicated, not every
+    /// run.
     pub run_problem: Option<RunProblem>,
 }
 
-/// Evidence that an enabled job does not do its work.
+/// Evidence that an enabled job is failing or not running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunProblem {
     /// `true`: its latest run failed. `false`: a run that was due did not start.
     pub has_failed: bool,
-    /// When that run ended, or was due. Calendar time.
+    /// Calendar time at which the failed run ended, or the missing run was due.
     pub at: Timestamp,
     /// The provider's error. It may quote the job's definition.
     pub error: Option<String>,
 }
 
-/// A name at a provider: that of a resource, or of a job that the last complete scan found.
+/// A job name in use at a provider, either by a managed resource or by a job that the last complete scan found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalName {
     pub name: String,
@@ -89,20 +91,21 @@ pub struct ExternalName {
     pub unmanaged: Option<ObservedJob>,
 }
 
-/// A resource at one provider, which may be this scheduler during a move.
+/// The state of a resource's job at one provider. During a move, that provider can be Punctual itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSite {
     pub desired: DesiredState,
-    /// The highest fence of a call that may have arrived, or still may.
+    /// The highest fencing number of any request that may have reached the provider, or still may.
     pub fenced: u64,
-    /// The job was seen with our marker, so its loss is drift and no conflict.
+    /// Whether the job has been seen with our ownership marker. If so, losing the marker is drift rather than a
+    /// conflict.
     pub is_ours: bool,
-    /// Somebody has said that it is ours, whatever its marker says.
+    /// Whether a user has chosen to take over the job, regardless of its ownership marker.
     pub takes_over: bool,
 }
 
 impl JobSite {
-    /// Provider and name of the job; `None` at this scheduler.
+    /// The job's provider and external name; `None` if the job runs in Punctual.
     #[must_use]
     pub fn address(&self) -> Option<(&str, &str)> {
         Some((
@@ -112,65 +115,66 @@ impl JobSite {
     }
 }
 
-/// A call that was allowed, and whose outcome no observation has told.
+/// An authorised write to a provider whose outcome has not yet been observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentMutation {
-    /// Definition and switch; `None`: a deletion.
+    /// The job's definition and whether it is enabled; `None` for a deletion.
     pub job: Option<(String, bool)>,
     pub version: u64,
     pub fence: u64,
-    /// [`JobSite::fenced`] without it.
+    /// The value of [`JobSite::fenced`] before this write.
     pub fenced_before: u64,
     pub token: String,
-    /// Fencing token of the lease that may make it.
+    /// Fencing token of the lease that may send the write.
     pub lease: u64,
     pub at: Timestamp,
-    /// An observation that begins from then on shows whatever it did.
+    /// An observation that starts at or after this time shows any effect of the write.
     pub settled_at: Timestamp,
     pub outcome: Option<SendOutcome>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceOperation {
-    /// The fence of its first step.
+    /// The operation's number, which is the fencing number of its first step.
     pub number: u64,
     pub purpose: StepPurpose,
     pub resource_version: u64,
     pub prior_version: u64,
-    /// What policies take it for.
+    /// The action under which policies evaluate this operation.
     pub action: ChangeAction,
-    /// With one finding of each effect.
+    /// The policy evaluation, reduced to one finding per effect.
     pub evaluation: Evaluation,
     pub author: String,
     pub approvals: Vec<Signed>,
     pub created_at: Timestamp,
-    /// Length of its hold or soak.
+    /// Length of a deletion's hold period, or of a move's soak period.
     pub pause: Millis,
     pub steps: Vec<StepKind>,
-    /// Index of the present step, which the fields down to `setbacks` are about.
+    /// Index of the current step. The following fields, up to `setbacks`, describe this step.
     pub step: u32,
     pub due_at: Timestamp,
     pub fence: u64,
     pub request_hash: String,
     pub attempt: u32,
-    /// When its token was first used.
+    /// When the step's idempotency token was first used.
     pub token_at: Option<Timestamp>,
-    /// Calendar time of its last call.
+    /// Calendar time of the step's last request to the provider.
     pub sent_at: Option<Timestamp>,
     pub blocked: Option<BlockedBy>,
-    /// Times that it got nowhere.
+    /// Number of times that the step has backed off without making progress.
     pub setbacks: u32,
-    /// `None`: it is open.
+    /// The operation's final status; `None` while it is in progress.
     pub ended: Option<StepStatus>,
-    /// The move is undone as soon as no call is unresolved.
+    /// Whether to undo the move as soon as the outcomes of all requests are known.
     pub wants_undo: bool,
     pub source: Option<String>,
-    /// Calendar time.
+    /// The cutover of a move, in calendar time. The old provider runs the times up to it, and the new provider runs
+    /// later ones.
     pub cut_at: Option<Timestamp>,
-    /// The side that an undo disables was never seen enabled, so it has run nothing.
+    /// Whether an undo keeps `cut_at`, because the job that it disables was never seen enabled and so has never run.
     pub keeps_cut: bool,
     pub missed: u32,
-    /// When a repair or retry was requested without a plan. Such an operation passes the policies itself.
+    /// When a repair or retry was requested without a plan. Such an operation is checked against the policies directly.
     pub repair_at: Option<Timestamp>,
 }
 
@@ -193,39 +197,39 @@ pub struct PastOperation {
     pub resource_version: u64,
     pub author: String,
     pub created_at: Timestamp,
-    /// `None`: it was still open.
+    /// The final status; `None` if the operation was still in progress when it was replaced.
     pub ended: Option<StepStatus>,
 }
 
-/// All that is known and under way of one resource at providers.
+/// The reconciliation state of one external resource: its desired state, last observation and current operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconciliation {
     pub name: ResourceName,
     pub collection: String,
-    /// The marker of its jobs: cluster and resource id.
+    /// The ownership marker of the resource's jobs, made of the cluster and the resource id.
     pub owner: String,
-    /// Where it should be.
+    /// The job at the provider where the resource should run.
     pub site: JobSite,
-    /// Where a move takes it from.
+    /// During a move, the job at the old provider.
     pub source: Option<JobSite>,
-    /// The latest.
+    /// The latest operation on the resource.
     pub operation: ResourceOperation,
-    /// Outlives an operation that is replaced.
+    /// A write whose outcome is still unknown. It is kept even if the operation is replaced.
     pub may_have_applied: Option<SentMutation>,
     pub checkpoint: ReconciliationCheckpoint,
     pub drift: Option<(DriftKind, DriftClass, Timestamp)>,
-    /// The latest automatic ones.
+    /// The times of the latest automatic drift repairs.
     pub repairs: Vec<Timestamp>,
     pub quarantine: Option<QuarantineCause>,
     pub paused_until: Option<Timestamp>,
-    /// The only one whose reports count.
+    /// The execution that runs the current step. Reports from other executions are ignored.
     pub execution: Option<ExecutionId>,
     /// The operations before the latest, oldest first.
     pub earlier: Vec<PastOperation>,
 }
 
 impl Reconciliation {
-    /// `None`: the operation has ended.
+    /// The current step; `None` if the operation has ended.
     #[must_use]
     pub fn step(&self) -> Option<StepKind> {
         self.last_step().filter(|_| self.operation.ended.is_none())
@@ -245,7 +249,7 @@ impl Reconciliation {
         )
     }
 
-    /// The site that the present step is about.
+    /// The job that the current step acts on: the source or the target.
     #[must_use]
     pub fn subject(&self) -> &JobSite {
         self.source
@@ -262,7 +266,7 @@ impl Reconciliation {
             .unwrap_or(&mut self.site)
     }
 
-    /// The names that it holds at providers.
+    /// The (provider, job name) pairs that the resource occupies.
     pub fn addresses(&self) -> impl Iterator<Item = (&str, &str)> {
         self.source
             .iter()
@@ -270,18 +274,20 @@ impl Reconciliation {
             .filter_map(JobSite::address)
     }
 
-    /// The job that a worker observes now: for a step at this scheduler, the other side of the move.
+    /// The external job that a worker should observe now. If the current step acts on Punctual itself, this is the
+    /// other job of the move.
     #[must_use]
     pub fn watched(&self) -> Option<(&str, &str)> {
         self.subject().address().or_else(|| self.addresses().next())
     }
 }
 
-/// The singleton of the calls that count against caps. A cap is known by a hash of what it is about.
+/// The single row that tracks provider requests in flight, to enforce concurrency limits. Each limit is identified by a
+/// hash of its scope.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallsInFlight {
-    /// By owner: when it is over at the latest, and its caps.
+    /// Each request's latest possible end and the limits that it counts against, by ownership marker.
     pub calls: BTreeMap<String, (Timestamp, Vec<u64>)>,
-    /// When the last step that a cap has turned away asks again.
+    /// For each limit, the retry time of the last step that it blocked.
     pub turns: BTreeMap<u64, Timestamp>,
 }

@@ -1,6 +1,4 @@
-//! Queues, their limits and their counts.
-//!
-//! Callers: `state`, `leader::admission`, `api`. Held whole in memory on every node.
+//! Defines queues, their limits and their execution counts. Every node keeps all queues in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,32 +10,32 @@ use punctual_base::ids::{QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::QueueOrder;
 
-/// What a person defines.
+/// The user-defined settings of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
-    /// Most executions ready or waiting in it; `None`: no bound.
+    /// Maximum number of ready or waiting executions; `None`: no limit.
     pub max_pending: Option<u64>,
-    /// Most live leases; `None`: no bound.
+    /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u64>,
-    /// Grants per span.
+    /// Rate limit on lease grants.
     pub rate: Option<RateLimit>,
-    /// What comes first.
+    /// Whether fairness between tenants or priority takes precedence.
     pub order: QueueOrder,
-    /// Weight by tenant here; others have their own.
+    /// Overrides tenants' weights in this queue. Unlisted tenants use their own weight.
     pub weights: BTreeMap<TenantId, u32>,
-    /// Who may use it; `None`: everybody.
+    /// The tenants that may use the queue; `None`: all.
     pub allowed_tenants: Option<BTreeSet<TenantId>>,
     /// How long final executions are kept: succeeded ones, others, dead letters. `None`: the cluster's default.
     pub retention: QueueRetention,
-    /// Slots of each concurrency key that has no `max_leased` of its own; `None`: no bound.
+    /// Default slot limit for concurrency keys without their own `max_leased`; `None`: no limit.
     pub max_leased_per_key: Option<u32>,
-    /// Waiting so long counts as one priority more; `None`: priorities are strict.
+    /// Waiting time that raises an execution's priority by one; `None`: priorities are strict.
     pub ageing: Option<Millis>,
-    /// What the API fills into requests; apply does not read it.
+    /// Default job settings, which the API fills into requests. The state machine does not read them.
     pub defaults: Option<Box<QueueDefaults>>,
 }
 
-/// Settings for work that names none of its own.
+/// A queue's default settings for jobs that do not specify their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueDefaults {
     pub priority: Option<u8>,
@@ -48,77 +46,80 @@ pub struct QueueDefaults {
 /// Retention of final executions; `None`: the cluster's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueRetention {
-    /// Of succeeded ones.
+    /// Retention of succeeded executions.
     pub succeeded: Option<Millis>,
-    /// Of cancelled and expired ones.
+    /// Retention of cancelled and expired executions.
     pub other: Option<Millis>,
-    /// Of dead letters.
+    /// Retention of dead letters.
     pub dead_lettered: Option<Millis>,
 }
 
-/// A queue's row.
+/// A stored queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
     pub id: QueueId,
-    /// What a person defined.
     pub spec: QueueSpec,
-    /// Paused: nothing is granted from it.
+    /// Set while the queue is paused and grants no leases.
     pub paused: Option<PauseInfo>,
     /// Log time of creation.
     pub created_at: Timestamp,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
     /// GCRA state of `rate`: theoretical arrival time in nanoseconds since the epoch.
     pub rate_tat_ns: u64,
     /// Its dead letter limit and removal counts. Outside `spec`, so that a client that does not know the limit cannot erase it.
     pub dead_letters: Option<DeadLetterState>,
-    /// The tenant whose work created it, and whose share of the cluster's queues it uses. `None`: an operator created it.
+    /// The tenant whose job implicitly created the queue, and against whose share of queues it counts; `None` if an
+    /// operator created it.
     pub created_by: Option<TenantNo>,
     /// Bytes that each log keeps; `None`: the default. Outside `spec`, like the dead letter limit.
     pub log_max_bytes: Option<u64>,
-    /// The channels that hear about all its jobs. Outside `spec`, so that an older client cannot erase them.
+    /// Notification settings for all jobs in the queue. They are outside `spec`, so that an older client cannot erase
+    /// them.
     pub notify: Option<Box<Notify>>,
 }
 
 /// The dead letter limit of a queue, and how many dead letters the server removed from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterState {
-    /// Most dead letters that each tenant keeps in the queue; `None`: no limit.
+    /// Maximum number of dead letters that each tenant keeps in the queue; `None`: no limit.
     pub max: Option<u64>,
-    /// Removed because their retention ended.
+    /// Number of dead letters removed because their retention ended.
     pub expired: u64,
-    /// Removed because of `max`.
+    /// Number of dead letters removed because of `max`.
     pub dropped: u64,
     /// Log time of the latest removal of either kind.
     pub last_removed_at: Option<Timestamp>,
 }
 
-/// What is left of a deleted queue: its name, for executions in history that ran in it.
+/// Keeps a deleted queue's name, for the executions in history that ran in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedQueue {
-    /// Its name. Another queue may have it now, under another number.
+    /// The queue's name. A new queue may reuse it, under a different number.
     pub id: QueueId,
     /// Log time of the deletion.
     pub deleted_at: Timestamp,
 }
 
-/// Counts of open executions (and of schedules) of one tenant in one queue. Kept by apply, written once an entry.
+/// Counts one tenant's open executions and schedules in one queue. The state machine writes the counts once per log
+/// entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineCounts {
-    /// Due later.
+    /// Executions that are not due yet.
     pub waiting: u64,
-    /// In the ready line.
+    /// Executions in the ready queue.
     pub ready: u64,
-    /// Ready, but parked at a concurrency key.
+    /// Ready executions that wait for a free slot of their concurrency key.
     pub parked: u64,
     pub leased: u64,
     pub backing_off: u64,
-    /// Schedules of the tenant that name the queue, completed ones too. Not executions: not in [`LineCounts::open`].
+    /// The tenant's schedules that use the queue, including completed ones. They do not count towards
+    /// [`LineCounts::open`].
     pub schedules: u64,
 }
 
 impl LineCounts {
-    /// Open executions in all.
+    /// Total number of open executions.
     #[must_use]
     pub const fn open(&self) -> u64 {
         self.waiting
@@ -129,19 +130,20 @@ impl LineCounts {
     }
 }
 
-/// A concurrency key's limits and usage (per tenant, over queues).
+/// A concurrency key's limits and usage. A key belongs to one tenant and applies across all queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
-    /// Most live leases; `None`: no bound (then nothing is parked).
+    /// Maximum number of live leases. With `None` there is no limit, and nothing is parked.
     pub max_leased: Option<u32>,
-    /// Grants per span.
+    /// Rate limit on lease grants.
     pub rate: Option<RateLimit>,
-    /// GCRA state of `rate`.
+    /// Rate limiter state for `rate`: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
     /// Executions parked. (Leases of the key are counted from the live leases, not here.)
     pub parked: u64,
-    /// Paused: nothing of it is granted.
+    /// Set while the key is paused and its executions get no leases.
     pub paused: Option<Box<PauseInfo>>,
-    /// Slots that an execution was refused. No lease begins until so many are free, or smaller work would overtake it for ever.
+    /// Slots reserved for an execution that did not fit. No lease starts until this many are free; otherwise jobs that
+    /// need fewer slots would starve it.
     pub reserved: u32,
 }

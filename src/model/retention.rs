@@ -1,12 +1,12 @@
-//! Retention classes: how long history is kept.
+//! Defines retention classes, which determine how long history is kept. The key of every history row starts with its
+//! class and time bucket.
 //!
-//! Purpose: classes and their buckets. Callers: `store::keys` (rows of history begin with both), `state`, and the leader's
-//! sweeps.
 //! Invariant: the number of a class and the width of its buckets are part of the stored format.
 
 use punctual_base::time::{Millis, Timestamp};
 
-/// How long a row of the history family is kept; buckets are a thirtieth of it, so at most 32 live ones.
+/// One of the fixed retention periods for history rows. A bucket covers a thirtieth of the period, so a class has at
+/// most 32 live buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RetentionClass(pub u8);
 
@@ -25,7 +25,7 @@ impl RetentionClass {
         Millis::days(400),
     ];
 
-    /// The shortest class that keeps rows at least `span` (the longest one for anything above).
+    /// The shortest class that keeps rows for at least `span`, or the longest class if none does.
     #[must_use]
     pub fn for_span(span: Millis) -> Self {
         let found = Self::SPANS.iter().position(|s| *s >= span);
@@ -37,7 +37,7 @@ impl RetentionClass {
         (0..Self::SPANS.len()).filter_map(|i| u8::try_from(i).ok().map(Self))
     }
 
-    /// How long its rows are kept.
+    /// How long rows of this class are kept.
     #[must_use]
     pub fn span(self) -> Millis {
         Self::SPANS
@@ -46,13 +46,13 @@ impl RetentionClass {
             .unwrap_or(Millis::days(400))
     }
 
-    /// Width of its buckets.
+    /// The time span of one bucket of this class.
     #[must_use]
     pub fn width(self) -> Millis {
         Millis(self.span().0 / 30)
     }
 
-    /// The bucket of rows that came into being at `at`.
+    /// The bucket for rows created at `at`.
     #[must_use]
     pub fn bucket(self, at: Timestamp) -> u32 {
         u32::try_from(at.since(Timestamp::MIN).0 / self.width().0).unwrap_or(u32::MAX)

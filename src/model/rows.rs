@@ -1,22 +1,21 @@
-//! The table of stored kinds: which number in the format is which type.
+//! Assigns each stored row type its kind number and version in the storage format.
 //!
-//! Purpose: name every row of the state once. Callers: `store::value`, through [`Stored`]; the golden tests.
-//! Invariant: a (kind, version) pair means one frozen struct for ever.
+//! Invariant: a (kind, version) pair always refers to the same type.
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::command::outcome;
 use punctual_base::record::{self, Format};
 
-/// A type with a number in the format.
+/// A type that can be stored as a row, identified by its kind number.
 pub trait Stored: Serialize + DeserializeOwned + Clone + 'static {
-    /// Its number. Never used for anything else again.
+    /// The type's kind number, which is never reused.
     const KIND: u16;
     /// Version of its layout.
     const VERSION: u8;
 }
 
-/// The table of stored kinds: a line here is a line in the format, for ever.
+/// Implements [`StoredRow`] for each listed type. Every line is a permanent part of the storage format.
 macro_rules! stored {
     ($($kind:literal, $version:literal: $type:ty;)*) => {
         $(impl Stored for $type {
@@ -24,7 +23,8 @@ macro_rules! stored {
             const VERSION: u8 = $version;
         })*
 
-        /// Appends `body`, a row of `kind`, as it would be written now. `None`: it cannot be read.
+        /// Re-encodes `body`, a row of `kind`, in the current format and appends it to `out`. Returns `None` if it
+        /// cannot be decoded.
         pub fn rewrite(kind: u16, format: Format, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
             match kind {
                 $($kind => record::encode(&record::decode::<$type>(format, body).ok()?, out).ok().map(drop),)*

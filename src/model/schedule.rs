@@ -1,8 +1,8 @@
-//! Schedules: the definition that people write and the status that firing moves.
+//! Defines a schedule's two rows: the definition, which users write, and the status, which firing updates. They are
+//! separate so that firing rewrites only the smaller one.
 //!
-//! Callers: `state::schedules`, `state::firing`, `leader`, `api`. Two rows each, so that firing rewrites the small
-//! one only. Invariant: `ScheduleStatus::next` is `Some` exactly when the schedule is active and has a future, and
-//! then `due_key` is its one entry in the due index.
+//! Invariant: `ScheduleStatus::next` is `Some` exactly when the schedule is active and has a future occurrence.
+//! `due_key` is then its only entry in the due index.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +22,17 @@ use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::SkipReason;
 
-/// Who paused a schedule that failed too often.
+/// The author recorded for a pause when a schedule pauses itself after too many failures.
 pub const PAUSED_BY_ITSELF: &str = "schedule";
-/// Most outcomes kept in [`ScheduleStatus::recent`].
+/// Maximum number of outcomes in [`ScheduleStatus::recent`].
 pub const RECENT_MAX: usize = 10;
-/// Bound of [`ScheduleStatus::ran`]; the oldest two are joined, with what lies between them.
+/// Maximum number of ranges in [`ScheduleStatus::ran`]. Beyond it, the two oldest are merged, including the gap between
+/// them.
 pub const RAN_MAX: usize = 4;
-/// Most specifications kept for `…/generations`.
+/// Maximum number of definition versions kept for the `…/generations` endpoint.
 pub const GENERATIONS_MAX: u64 = punctual_base::limits::GENERATIONS_KEPT.max;
 
-/// What to run: the template of a schedule's executions and the body of a submitted one.
+/// Describes a job to run. It is the template for a schedule's executions, and the content of a submitted execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTemplate {
     /// Handler that a worker must have.
@@ -41,45 +42,42 @@ pub struct JobTemplate {
     pub payload: Vec<u8>,
     /// 0–9, 9 highest.
     pub priority: u8,
-    /// Limits how many run together.
+    /// Jobs with the same key share a concurrency limit.
     pub concurrency_key: Option<String>,
-    /// For filters; at most 32 pairs.
+    /// Labels for filtering; at most 32.
     pub labels: BTreeMap<String, String>,
-    /// Labels that a worker must show.
+    /// Labels that a worker must have.
     pub requires: BTreeMap<String, String>,
-    /// Retries.
     pub retry: RetryPolicy,
-    /// Bounds on its duration.
     pub timeouts: Timeouts,
-    /// What is told of its executions, and of the schedule itself.
+    /// Notification settings for the executions and for their schedule.
     pub notify: Option<Notify>,
-    /// Slots of its concurrency key that a lease takes; `None`: one.
+    /// Number of concurrency key slots that a lease uses; `None`: one.
     pub key_slots: Option<u32>,
-    /// Workers that get it first.
+    /// The workers that are offered the job first.
     pub prefers: Option<Box<Preference>>,
 }
 
 impl JobTemplate {
-    /// Whether an HTTP worker runs it.
+    /// Whether an HTTP worker runs this job.
     #[must_use]
     pub fn is_http_job(&self) -> bool {
         self.kind.as_str() == http_job::KIND && http_job::has_label(&self.requires)
     }
 }
 
-/// What a person defines. Counted by `generation`; firing never changes it.
+/// The user-defined settings of a schedule. Each change increments `generation`; firing never changes them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleSpec {
     /// Free text, at most 1 KiB.
     pub description: String,
-    /// What to run.
     pub template: JobTemplate,
     pub rule: RuleSpec,
-    /// Late occurrences.
+    /// How missed occurrences are handled.
     pub misfire: MisfirePolicy,
-    /// Occurrences beside an open execution.
+    /// How an occurrence is handled while an earlier execution is still open.
     pub overlap: OverlapPolicy,
-    /// A one-time instant in the past.
+    /// How a one-time rule is handled if its time has already passed.
     pub past: PastPolicy,
     /// How long a completed schedule is kept.
     pub keep_for: Millis,
@@ -90,10 +88,10 @@ pub struct ScheduleSpec {
 }
 
 impl ScheduleSpec {
-    /// How long a completed schedule is kept unless it says otherwise.
+    /// Default time for which a completed schedule is kept.
     pub const KEEP_FOR: Millis = Millis::days(7);
 
-    /// `template` by `rule`; everything else is as if it had been left out.
+    /// Creates a definition with defaults for everything but `template` and `rule`.
     #[must_use]
     pub fn new(template: JobTemplate, rule: RuleSpec) -> Self {
         Self {
@@ -116,11 +114,12 @@ pub struct Schedule {
     pub tenant: TenantNo,
     /// Name, unique in the tenant.
     pub id: ScheduleId,
-    /// Tells it from an earlier schedule of the same name: token (index with base) of the entry that created it.
+    /// The log index (including the index base) of the entry that created the schedule. It distinguishes the schedule
+    /// from earlier ones with the same name.
     pub incarnation: u64,
-    /// Accepted changes of the definition, from 1.
+    /// Version number of the definition, starting at 1.
     pub generation: u64,
-    /// The last change of definition or state by a person.
+    /// Revision of the last change of definition or state by a user.
     pub revision: Revision,
     /// Queue of its executions.
     pub queue: QueueNo,
@@ -128,18 +127,18 @@ pub struct Schedule {
     pub created_at: Timestamp,
     /// Log time of the last change of definition.
     pub updated_at: Timestamp,
-    /// What a person defined.
     pub spec: ScheduleSpec,
 }
 
-/// Where a schedule stands.
+/// Whether a schedule is active, paused or completed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleState {
-    /// It fires.
+    /// The schedule fires normally.
     Active,
-    /// It does not fire until resumed. Nominal times of the span are skipped as `paused` at resume.
+    /// The schedule does not fire. On resume, the times missed during the pause are recorded as skipped with the reason
+    /// `paused`.
     Paused(PauseInfo),
-    /// It will never fire again; deleted when `keep_for` has passed.
+    /// The schedule will never fire again, and is deleted after `keep_for`.
     Completed {
         /// Log time of completion.
         at: Timestamp,
@@ -149,38 +148,41 @@ pub enum ScheduleState {
 /// A planned occurrence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// The instant that the calendar gives.
+    /// The scheduled time according to the rule.
     pub nominal_at: Timestamp,
     /// Nominal time plus jitter.
     pub due_at: Timestamp,
 }
 
-/// One of the last outcomes.
+/// The outcome of one of a schedule's recent executions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecentOutcome {
-    /// Which occurrence (`None`: triggered by hand).
+    /// The scheduled time; `None` for a manually triggered run.
     pub nominal_at: Option<Timestamp>,
     pub execution: ExecutionId,
     /// Final state.
     pub state: ExecutionState,
-    /// Log time at which it became final.
+    /// Log time at which the execution finished.
     pub finished_at: Timestamp,
 }
 
-/// The status row of a schedule: what firing and finishing move.
+/// The status row of a schedule, which changes when the schedule fires or one of its executions ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleStatus {
-    /// Where it stands.
     pub state: ScheduleState,
-    /// Every nominal time up to here (included) is decided. Moved only by the entry that decides.
+    /// Every scheduled time up to and including this one has been run or skipped. The log entry that handles a time
+    /// also moves the cursor.
     pub cursor: Timestamp,
-    /// The next occurrence, planned by the leader. `None` while paused, completed, or without a future.
+    /// The next occurrence, as planned by the leader. `None` if the schedule is paused or completed, or has no future
+    /// occurrence.
     pub next: Option<Planned>,
-    /// Its one entry in the due index: of `next`, of the end of a timed pause, or of the removal of a completed schedule.
+    /// The schedule's entry in the due index: for `next`, for the end of a timed pause, or for the removal of a
+    /// completed schedule.
     pub due_key: Option<DueKey>,
     /// Executions created by the rule (not manual ones, not backfill); counts to `max_occurrences`.
     pub created_count: u64,
-    /// Open executions, oldest first, manual ones too; at most `max_open` (1,000) beside those buffered.
+    /// Open executions, including manual ones, oldest first. There are at most `max_open` (1,000), plus the buffered
+    /// ones.
     pub open: Vec<ExecutionId>,
     /// Dead letters since the last success or resume.
     pub failures_in_row: u32,
@@ -196,35 +198,38 @@ pub struct ScheduleStatus {
     pub expired: u64,
     /// Skipped nominal times by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
-    /// The latest skip record, extended in place while its neighbours are equal; `None` once the rule has created an
-    /// execution after it.
+    /// The latest skip record, which is extended in place by consecutive skips with the same reason. `None` once the
+    /// rule has created a later execution.
     pub last_skip: Option<LastSkip>,
-    /// Those of `open` that wait for the others to end, oldest first. While there are any, another one is open.
+    /// The executions in `open` that wait for the others to end, oldest first. If there are any, at least one other
+    /// execution is open.
     pub buffered: Vec<ExecutionId>,
-    /// A gap whose catching up goes on. Without a meaning once the cursor has reached its end.
+    /// The progress of catching up missed times. It is ignored once the cursor has reached the last of them.
     pub catching_up: Option<CatchingUp>,
-    /// What was told, by event.
+    /// The latest notification sent for each event.
     pub told: BTreeMap<NoticeEvent, Told>,
-    /// The watch over its successes; `None`: nobody asked for one.
+    /// The timer for `not_succeeded_within`; `None` if that is not configured.
     pub alarm: Option<Alarm>,
-    /// Outcomes by the [`DayTally::day_of`] their due time, of [`DayTally::DAYS`] days at most.
+    /// Outcome counts for the last [`DayTally::DAYS`] days, keyed by the day of the due time ([`DayTally::day_of`]).
     pub days: BTreeMap<i64, DayTally>,
     /// Log time of the latest success.
     pub succeeded_at: Option<Timestamp>,
-    /// Cursor and planned times are calendar time: log time minus this. The cluster's offset, but for a moment after a correction.
+    /// The clock offset of `cursor` and the planned times, which are calendar time (log time minus this offset). It
+    /// equals the cluster's offset, except briefly after a correction.
     pub offset: i64,
-    /// First and last nominal time of each unbroken run of occurrences, ascending; at most [`RAN_MAX`]. They are not created
-    /// again when the cursor has gone back.
+    /// Ranges of consecutive scheduled times that have run, as (first, last) in ascending order; at most [`RAN_MAX`].
+    /// These times do not run again if a clock correction moves the cursor back.
     pub ran: Vec<(Timestamp, Timestamp)>,
-    /// Which calendars and zone data it is planned with: see [`crate::almanac`].
+    /// The revision of the calendars and time zone data with which the schedule is planned; see [`crate::calendars`].
     pub basis: Revision,
-    /// Nominal times that did not run because of its parents. They are not in `skipped`.
+    /// Number of scheduled times skipped because of a parent schedule. They are not counted in `skipped`.
     pub parent_skips: u64,
-    /// The latest nominal time that it ran or skipped as a chained schedule. Earlier ones can still be undecided.
+    /// For a chained schedule, the latest scheduled time that was run or skipped. Earlier times can still be pending.
     pub decided_until: Option<Timestamp>,
 }
 
-/// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
+/// Outcome counts for a schedule's executions that were due on one day. They outlast the occurrence history, which
+/// drops successful runs much sooner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DayTally {
     pub succeeded: u32,
@@ -239,7 +244,7 @@ impl DayTally {
     /// Days that are kept, today included.
     pub const DAYS: i64 = 35;
 
-    /// Days since 1970 in UTC: apply knows no zones.
+    /// The day of `at`, counted from 1970. It uses UTC, because the state machine does not use time zone data.
     #[must_use]
     pub const fn day_of(at: Timestamp) -> i64 {
         at.millis().div_euclid(86_400_000)
@@ -271,7 +276,7 @@ impl ScheduleStatus {
             .retain(|day, _| (0..DayTally::DAYS).contains(&(today - day)));
     }
 
-    /// The end of the run in [`ScheduleStatus::ran`] that holds `nominal_at`.
+    /// The end of the range in [`ScheduleStatus::ran`] that contains `nominal_at`.
     #[must_use]
     pub fn ran_until(&self, nominal_at: Timestamp) -> Option<Timestamp> {
         let mut runs = self.ran.iter().copied().chain(self.unlisted_run());
@@ -279,13 +284,14 @@ impl ScheduleStatus {
             .map(|(_, last)| last)
     }
 
-    /// Of a schedule that fired before [`ScheduleStatus::ran`] was kept, everything decided counts as run.
+    /// The implied range for a schedule that fired before [`ScheduleStatus::ran`] existed: all times up to the cursor
+    /// count as run.
     #[must_use]
     pub fn unlisted_run(&self) -> Option<(Timestamp, Timestamp)> {
         (self.ran.is_empty() && self.created_count > 0).then_some((Timestamp::MIN, self.cursor))
     }
 
-    /// Adds `nominal_at` to the run that ends at `previous`, or begins one.
+    /// Records that `nominal_at` ran, by extending the range that ends at `previous` or starting a new range.
     pub fn note_run(&mut self, previous: Option<Timestamp>, nominal_at: Timestamp) {
         self.ran.extend(self.unlisted_run());
         match self.ran.iter_mut().find(|run| Some(run.1) == previous) {
@@ -301,7 +307,7 @@ impl ScheduleStatus {
         }
     }
 
-    /// The status of a schedule for which nothing is decided after `cursor` and nothing is planned.
+    /// Creates an active status with the given cursor and no planned occurrence.
     #[must_use]
     pub const fn new(cursor: Timestamp) -> Self {
         Self {
@@ -334,39 +340,39 @@ impl ScheduleStatus {
     }
 }
 
-/// What is left of a gap that is caught up by more than one decision. All of it runs: what the policy gives up was skipped by
-/// the first one.
+/// The remaining missed times of a catch-up that takes several commands. All of them will run, because the first
+/// command already skipped those that the misfire policy drops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatchingUp {
-    /// Its last nominal time.
+    /// The last scheduled time to catch up.
     pub upto: Timestamp,
-    /// When the next of its executions is due, by `catch_up_rate`.
+    /// When the next catch-up execution is due, according to `catch_up_rate`.
     pub due_at: Timestamp,
 }
 
 /// Where the latest skip record is stored, with its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastSkip {
-    /// Key of the ledger row in the history family.
+    /// Key of the occurrence history row in the history column family.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
     pub record: SkipRecord,
 }
 
-/// A run of neighbouring nominal times that did not run for one reason.
+/// A range of consecutive scheduled times that were skipped for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkipRecord {
-    /// First nominal time of the run.
+    /// The first skipped time.
     pub from: Timestamp,
-    /// Last nominal time of the run.
+    /// The last skipped time.
     pub to: Timestamp,
     pub count: u64,
     /// `count` is a lower bound (counting stopped at a million steps).
     pub at_least: bool,
     pub reason: SkipReason,
-    /// The open execution in the way, for `overlap`.
+    /// For `overlap`, the open execution that caused the skip.
     pub blocker: Option<ExecutionId>,
-    /// The lost wall time, for `dst_gap`; of several, the first and the last with a slash between them.
+    /// For `dst_gap`, the local time that did not exist. Several times are written as `first/last`.
     pub local: Option<String>,
     /// The parent that caused the skip. `reason` is then `Superseded` and has no meaning: released clients know no other reasons.
     pub parent: Option<Box<ParentSkip>>,
@@ -392,7 +398,7 @@ impl SkipRecord {
         }
     }
 
-    /// The reason in responses.
+    /// The skip reason as shown in API responses.
     #[must_use]
     pub fn word(&self) -> &'static str {
         self.parent

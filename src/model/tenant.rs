@@ -1,6 +1,4 @@
-//! Tenants: isolation and quota boundary.
-//!
-//! Callers: `state`, `leader::admission`, `api`. Held whole in memory on every node.
+//! Defines tenants, the unit of isolation and quotas. Every node keeps all tenants in memory.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,20 +9,20 @@ use crate::queue::QueueRetention;
 use punctual_base::ids::{OperationId, Revision, TenantId};
 use punctual_base::time::Timestamp;
 
-/// What a person defines.
+/// The user-defined settings of a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantSpec {
-    /// Share of leased work in a queue, 1–10,000.
+    /// The tenant's relative share of each queue's workers, 1–10,000.
     pub weight: u32,
-    /// Most live leases; `None`: no bound.
+    /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u64>,
-    /// Grants per span.
+    /// Rate limit on lease grants.
     pub rate: Option<RateLimit>,
-    /// Most schedules; `None`: no bound.
+    /// Maximum number of schedules; `None`: no limit.
     pub schedules_max: Option<u64>,
-    /// Most open executions; `None`: no bound.
+    /// Maximum number of open executions; `None`: no limit.
     pub open_executions_max: Option<u64>,
-    /// How long its final executions are kept where their queue does not say.
+    /// Retention of the tenant's finished executions, unless their queue sets its own.
     pub retention: Option<QueueRetention>,
 }
 
@@ -41,32 +39,32 @@ impl Default for TenantSpec {
     }
 }
 
-/// A tenant's row.
+/// A stored tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     pub id: TenantId,
-    /// What a person defined.
     pub spec: TenantSpec,
-    /// Paused: nothing of it fires or is granted.
+    /// Set while the tenant is paused: its schedules do not fire, and its executions get no leases.
     pub paused: Option<PauseInfo>,
     /// Log time of creation.
     pub created_at: Timestamp,
-    /// The last change by a person.
+    /// Revision of the last change by a user.
     pub revision: Revision,
-    /// GCRA state of `rate`.
+    /// Rate limiter state for `spec.rate`: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
-    /// The operation that is deleting it. Until that ends it is paused, and nobody changes it.
+    /// The bulk operation that is deleting the tenant. Until it ends, the tenant is paused and cannot be changed.
     pub deletion: Option<OperationId>,
     /// The labels by which its executions can be found without a scan.
     pub label_index: Option<LabelIndex>,
-    /// The channels that hear about all its jobs. Outside `spec`, so that an older client cannot erase them.
+    /// Notification settings for all the tenant's jobs. They are outside `spec`, so that an older client cannot erase
+    /// them.
     pub notify: Option<Box<Notify>>,
 }
 
-/// What a tenant uses. Kept by apply, written once an entry.
+/// A tenant's usage, as counted against its quotas. The state machine writes it once per log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantUsage {
-    /// Schedules, completed ones too.
+    /// Number of schedules, including completed ones.
     pub schedules: u64,
     /// Open executions.
     pub open: u64,

@@ -1,7 +1,7 @@
-//! Throttles: limits that are laid over those of a definition, for a time or until somebody lifts them.
+//! Defines throttles: extra limits on top of the configured ones, which last until an end time or until they are
+//! removed. Every node keeps all throttles in memory.
 //!
-//! Callers: `state::throttles` keeps them, `state::gates` judges by them, `api` shows them. Every node holds all in memory.
-//! Invariant: what a throttle allows follows from its row and log time, so its end needs no command and no timer.
+//! Invariant: a throttle's effect depends only on its row and log time, so it expires without a command or timer.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,27 +10,28 @@ use crate::command::admin::PauseScope;
 use crate::policy::RateLimit;
 use punctual_base::time::{Millis, Timestamp};
 
-/// What a person sets.
+/// The user-defined limits of a throttle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThrottleSpec {
-    /// Most live leases. Those of a kind are not counted, so it bounds nothing there.
+    /// Maximum number of live leases. It has no effect on a job kind, because leases are not counted per kind.
     pub max_leased: Option<u64>,
-    /// Grants per span.
+    /// Rate limit on lease grants.
     pub rate: Option<RateLimit>,
-    /// Log time from which on it holds no more.
+    /// Log time at which the throttle expires.
     pub until: Option<Timestamp>,
 }
 
-/// The slow start after a pause: the steps of a brake that opens, by time alone.
+/// A rate limit that rises after a pause. It uses the steps of a recovering circuit breaker, but advances by time
+/// alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ramp {
-    /// When the pause ended, or will.
+    /// The start of the ramp, which is the end of the pause and may be in the future.
     pub from: Timestamp,
     pub until: Timestamp,
 }
 
 impl Ramp {
-    /// The grants that it allows at `now`; `None`: all.
+    /// The limit on the grant rate at `now`; `None`: unlimited.
     #[must_use]
     pub fn rate(&self, now: Timestamp) -> Option<RateLimit> {
         let passed = now.since(self.from).0.saturating_mul(STEPS.into());
@@ -44,20 +45,20 @@ impl Ramp {
     }
 }
 
-/// A throttle's row.
+/// A stored throttle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Throttle {
     pub scope: PauseScope,
     pub spec: Option<ThrottleSpec>,
-    /// GCRA state of the rate in `spec`.
+    /// Rate limiter state for the rate in `spec`: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
     pub ramp: Option<Ramp>,
-    /// GCRA state of the ramp.
+    /// Rate limiter state for the ramp, like `rate_tat_ns`.
     pub ramp_tat_ns: u64,
 }
 
 impl Throttle {
-    /// One that holds nothing back.
+    /// Creates a throttle without limits or a ramp.
     #[must_use]
     pub const fn new(scope: PauseScope) -> Self {
         Self {
@@ -69,20 +70,20 @@ impl Throttle {
         }
     }
 
-    /// Its limits, unless they have ended.
+    /// The throttle's limits, unless they have expired at `now`.
     #[must_use]
     pub fn spec_at(&self, now: Timestamp) -> Option<ThrottleSpec> {
         self.spec
             .filter(|spec| spec.until.is_none_or(|until| now < until))
     }
 
-    /// Its ramp, unless that has ended.
+    /// The throttle's ramp, unless it has ended at `now`.
     #[must_use]
     pub fn ramp_at(&self, now: Timestamp) -> Option<Ramp> {
         self.ramp.filter(|ramp| now < ramp.until)
     }
 
-    /// Whether it will never hold anything back again.
+    /// Whether both the limits and the ramp have ended.
     #[must_use]
     pub fn is_over(&self, now: Timestamp) -> bool {
         self.spec_at(now).is_none() && self.ramp_at(now).is_none()

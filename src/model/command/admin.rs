@@ -1,4 +1,4 @@
-//! Commands about the cluster, tenants, queues, keys and pauses.
+//! Defines the administrative commands for the cluster, tenants, queues, concurrency keys, tokens and pauses.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ use punctual_base::ids::{
 };
 use punctual_base::time::{Millis, Timestamp};
 
-/// See each variant.
+/// A command that administers the cluster or its configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
-    /// A leader takes office, or renews it after a stall.
+    /// Records a new leader, or renews leadership after a stall.
     TakeOffice(TakeOffice),
-    /// The wall clock was set.
+    /// Records a correction of the wall clock.
     CorrectClock(CorrectClock),
-    /// Nothing is due earlier than these times.
+    /// Raises the due index's watermarks, before which nothing is due.
     AdvanceWatermarks(AdvanceWatermarks),
-    /// History and idempotency buckets whose time has passed.
+    /// Expires old history and idempotency buckets.
     AdvanceRetention(AdvanceRetention),
     /// Creates or replaces a tenant.
     PutTenant(PutTenant),
@@ -60,11 +60,11 @@ pub enum AdminCommand {
     RetireHost(RetireHost),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
-    /// Lets parked work take the free slots of its key.
+    /// Moves parked executions to the ready queue when their concurrency key has free slots.
     PromoteParked(PromoteParked),
     /// Sets or removes a throttle.
     PutThrottle(PutThrottle),
-    /// Sets or removes a brake.
+    /// Sets or removes a circuit breaker.
     PutBrake(Box<PutBrake>),
     /// Creates, replaces or deletes a channel.
     PutChannel(PutChannel),
@@ -74,15 +74,15 @@ pub enum AdminCommand {
     SetPause(SetPause),
     /// Sets the zone data release in use, or the index base.
     PutSettings(PutSettings),
-    /// Lets the cluster use what newer versions brought.
+    /// Raises the cluster's feature level.
     RaiseLevel(RaiseLevel),
-    /// Makes deletions by plans final.
+    /// Deletes pruned resources whose hold period has ended.
     EndHolds(super::control::EndHolds),
     /// Creates a token, or gives it another secret.
     PutToken(PutToken),
-    /// Ends a token and those that it minted.
+    /// Revokes a token and the tokens derived from it.
     RevokeToken(RevokeToken),
-    /// Notes which tokens were used, and what was denied.
+    /// Records token usage and denied requests.
     NoteAccess(NoteAccess),
     /// Writes audit records for membership changes.
     RecordMembers(RecordMembers),
@@ -90,37 +90,40 @@ pub enum AdminCommand {
     RecordBackup(RecordBackup),
 }
 
-/// Puts the batch's term in office: `took_office_at` becomes log time, and every live lease lasts at least its
-/// duration from there. Refused when a later term is in office already.
+/// Records the command batch's term as the current leadership term. It sets `took_office_at` to log time, and every
+/// live lease lasts at least its duration from then. Rejected if a later term is already recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeOffice {
     /// Node that leads the term.
     pub node: u64,
 }
 
-/// Moves calendar time, either way. The present offset once more says that everything goes by it now.
+/// Moves calendar time forwards or backwards. Repeating the current offset signals that all schedules and executions
+/// have been adjusted to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CorrectClock {
     /// Log time minus calendar time, in milliseconds.
     pub offset: i64,
 }
 
-/// Raises watermarks. A time above log time is cut to it; a lower one than the present changes nothing.
+/// Raises the due index's watermarks. A time after log time is clamped to log time; a time before the current watermark
+/// changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceWatermarks {
-    /// Per level: a view whose log time was at least this held no earlier entry.
+    /// The new watermark of each level. The leader found no earlier entry in a store view whose log time was at least
+    /// this time.
     pub levels: Vec<(Level, Timestamp)>,
 }
 
-/// Raises the first kept bucket of retention classes (to what log time allows), after which their rows are absent.
-/// `forget` deletes pointers of chosen ids whose final executions go with them.
+/// Raises the first kept bucket of retention classes, as far as log time allows. Rows in earlier buckets then count as
+/// deleted. `forget` deletes the lookup rows of client-chosen ids whose executions expire with those buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceRetention {
     /// Class number and first bucket kept.
     pub classes: Vec<(u8, u32)>,
     /// First idempotency bucket kept.
     pub idempotency_from: Option<u32>,
-    /// Chosen ids to forget, at most 900.
+    /// Client-chosen execution ids whose lookup rows are deleted; at most 900.
     pub forget: Vec<(TenantId, String)>,
 }
 
@@ -129,26 +132,26 @@ pub struct AdvanceRetention {
 pub struct PutTenant {
     pub tenant: TenantId,
     pub spec: TenantSpec,
-    /// What must hold.
+    /// Precondition on the tenant's current revision.
     pub expect: Expect,
 }
 
-/// Closes a tenant and begins the operation that removes it. A repeat answers that operation.
+/// Closes a tenant and starts the bulk operation that deletes it. Repeating the command returns the same operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTenant {
     pub tenant: TenantId,
-    /// How long everything stays, so that an abort loses nothing.
+    /// Grace period before any data is removed, during which an abort loses nothing.
     pub hold: Millis,
-    /// Rows removed in a second, at most.
+    /// Maximum number of rows removed per second.
     pub rate: u32,
-    /// What must hold.
+    /// Precondition on the tenant's current revision.
     pub expect: Expect,
 }
 
-/// Says whether events are recorded from the next entry on.
+/// Turns the change feed on or off, starting with the next log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutFeed {
-    /// How long they are kept; `None` turns the feed off.
+    /// How long events are kept; `None` turns the feed off.
     pub retention: Option<Millis>,
 }
 
@@ -157,15 +160,15 @@ pub struct PutFeed {
 pub struct PutQueue {
     pub queue: QueueId,
     pub spec: QueueSpec,
-    /// What must hold.
+    /// Precondition on the queue's current revision.
     pub expect: Expect,
 }
 
-/// Deletes a queue that holds no open execution and that no schedule names (else refused `queue_in_use`).
+/// Deletes a queue. Rejected with `queue_in_use` if the queue has open executions or a schedule uses it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteQueue {
     pub queue: QueueId,
-    /// What must hold.
+    /// Precondition on the queue's current revision.
     pub expect: Expect,
 }
 
@@ -173,7 +176,7 @@ pub struct DeleteQueue {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutDeadLetterLimit {
     pub queue: QueueId,
-    /// Most dead letters that each tenant keeps in the queue; `None`: no limit.
+    /// Maximum number of dead letters that each tenant keeps in the queue; `None`: no limit.
     pub max: Option<u64>,
 }
 
@@ -188,59 +191,64 @@ pub struct DeadLetterRef {
     pub bucket: u32,
 }
 
-/// The result of a leader's sweep over dead letters. A reference to anything but a kept dead letter is ignored.
+/// Applies the result of the leader's dead letter cleanup. A reference to anything but an existing dead letter is
+/// ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaintainDeadLetters {
     /// How many dead letters of each queue reached the end of their retention.
     pub expired: Vec<(QueueNo, u64)>,
-    /// Dead letters to delete, each with the limit that it exceeds. It stays if its queue has another limit by now.
+    /// Dead letters to delete, each with the limit that it exceeds. A dead letter is kept if its queue's limit has
+    /// changed since.
     pub over_limit: Vec<(DeadLetterRef, u64)>,
     /// Dead letters from before feature level 2, to add to their groups.
     pub ungrouped: Vec<DeadLetterRef>,
-    /// No other dead letter lacks a group.
+    /// Whether all dead letters are in a group after this command.
     pub all_grouped: bool,
 }
 
-/// Sets the limits of a concurrency key; promotes what a higher limit admits (bounded; [`PromoteParked`] goes on).
+/// Sets the limits of a concurrency key. A higher limit promotes a limited number of parked executions, and
+/// [`PromoteParked`] handles the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutKey {
     pub tenant: TenantId,
     pub key: String,
-    /// Most live leases; `None`: no bound.
+    /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u32>,
-    /// Grants per span.
+    /// Rate limit on lease grants.
     pub rate: Option<RateLimit>,
 }
 
-/// Promotes parked executions as far as the limits that hold then allow (bounded; the leader repeats it).
+/// Moves a concurrency key's parked executions to the ready queue, as far as the key's current limits allow. One
+/// command moves a limited number, so the leader repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromoteParked {
     pub tenant: TenantId,
     pub key: String,
 }
 
-/// Sets the limits of a throttle; its ramp goes on.
+/// Sets the limits of a throttle. A ramp in progress continues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutThrottle {
-    /// A queue or tenant must exist.
+    /// The jobs to throttle. A queue or tenant named here must exist.
     pub scope: PauseScope,
     /// `None` removes the throttle, with its ramp.
     pub spec: Option<ThrottleSpec>,
 }
 
-/// Sets or removes a brake. One that is not released stays so under a new definition, and begins again with probes.
+/// Sets or removes a circuit breaker. If it is engaged or recovering, a new definition restarts the recovery with trial
+/// jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutBrake {
-    /// What it watches; a queue or tenant must exist.
+    /// The jobs to monitor. A queue or tenant named here must exist.
     pub scope: BrakeScope,
-    /// `None` removes it.
+    /// `None` removes the circuit breaker.
     pub spec: Option<BrakeSpec>,
 }
 
-/// What a pause or a throttle holds.
+/// The jobs that a pause or throttle applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PauseScope {
-    /// Everything.
+    /// All jobs in the cluster.
     Cluster,
     /// One tenant.
     Tenant(TenantId),
@@ -253,7 +261,7 @@ pub enum PauseScope {
 }
 
 impl PauseScope {
-    /// What it is and which one, as the audit log and stored keys say it.
+    /// The scope's type and name, as written in the audit log and in storage keys.
     #[must_use]
     pub fn words(&self) -> (&'static str, String) {
         match self {
@@ -270,28 +278,29 @@ impl PauseScope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetPause {
     pub scope: PauseScope,
-    /// The pause (`since` is set by apply), or `None` to resume.
+    /// The pause, or `None` to resume. The state machine sets `since`.
     pub pause: Option<PauseInfo>,
-    /// Time in which grants come up to full speed, from this resume or from `until` of this pause.
+    /// Time over which the grant rate ramps up to full speed, starting at this resume or at this pause's `until`.
     pub ramp: Option<Millis>,
 }
 
-/// Settings of the cluster; `None` leaves one as it is. Nothing proposes it now, but a number of the format is read for ever.
+/// Changes cluster settings; `None` leaves a setting unchanged. This command is no longer proposed, but old logs that
+/// contain it must stay readable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSettings {
     /// Zone data release used for planning.
     pub zone_release: Option<String>,
-    /// Added to log indexes wherever they leave the node; only grows (a multiple of 2^40, set by a restore).
+    /// Offset added to externally visible log indexes. It only grows, and is a multiple of 2^40 set by a restore.
     pub index_base: Option<u64>,
 }
 
-/// Raises the feature level of the cluster, once every member reads it; a level that is not higher changes nothing. A node
-/// that cannot read it stops.
+/// Raises the cluster's feature level once every member supports the new level. An equal or lower level changes
+/// nothing. A node that does not support the level stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLevel {
     /// The new level.
     pub to: u16,
-    /// A random number, which the cluster takes as its own if it has none.
+    /// A random number that becomes the cluster's id if it has none yet.
     pub cluster_id: u64,
 }
 
@@ -300,28 +309,29 @@ pub struct RaiseLevel {
 pub struct PutToken {
     pub token: TokenId,
     pub spec: TokenSpec,
-    /// What must hold.
+    /// Precondition on the token's current revision.
     pub expect: Expect,
 }
 
-/// Ends a token and those that it minted.
+/// Revokes a token and the tokens derived from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeToken {
     pub token: TokenId,
 }
 
-/// What nodes saw of callers since they told last.
+/// Records the token usage, denied requests and worker drains that a node has seen since its last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteAccess {
     /// Tokens that were used.
     pub used: Vec<TokenId>,
-    /// Calls that were denied to the one who sends the command, for the audit log.
+    /// Requests that were denied to the command's actor, for the audit log.
     pub denied: Vec<String>,
     /// Workers that the sender of the command drained, for the audit log.
     pub drained: Vec<WorkerId>,
 }
 
-/// The cluster's members as the leader sees them. Apply audits the difference from the list before.
+/// Records the cluster's members as the leader sees them. The state machine writes audit records for the differences
+/// from the previous list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordMembers {
     /// Each member, with whether it votes.

@@ -1,11 +1,12 @@
-//! The bytes of batches.
+//! Encodes and decodes the command batches in Raft log entries. Every released encoding must stay readable.
 //!
-//! Purpose: encodings that are read for ever. A batch is a header and a sequence of frames; each frame names its kind and
-//! version with numbers of ours and carries its length, so that a frame is bounded before it is decoded and an unknown
-//! one stops the node instead of being skipped. Callers: the proposer encodes, `state` decodes.
-//! Layout (little-endian): `format u8 | proposed_at i64 | term u64 | count u32 |` then per command
-//! `kind u16 | version u8 | len u32 | body`. A body is (origin, command struct), a [record](punctual_base::record) of that format:
-//! command structs grow by new fields; a new version is for the same fields with another meaning.
+//! A batch is a header followed by one frame per command. Each frame has an explicit kind, version and length. So its
+//! size is checked before decoding, and an unknown command stops the node instead of being skipped.
+//!
+//! The header is `format u8, proposed_at i64, term u64, count u32`, and a frame is
+//! `kind u16, version u8, len u32, body`, all little-endian. The body is (origin, command struct), encoded as a
+//! [record](punctual_base::record) in the header's format. Command structs can gain fields; a new version is needed
+//! only when existing fields change their meaning.
 
 use std::borrow::Borrow;
 
@@ -25,7 +26,7 @@ use punctual_base::time::Timestamp;
 
 /// Largest encoded command, in bytes.
 pub const COMMAND_MAX: usize = 320 * 1024;
-/// Most commands in a batch: each needs a revision of its own. A leader closes its entries far below this.
+/// Maximum number of commands in a batch, so that each has its own revision. The leader's batches are much smaller.
 pub const COMMANDS_MAX: usize = Revision::PLACES as usize;
 /// Bytes of a batch's header.
 pub const HEADER_LEN: usize = 1 + 8 + 8 + 4;
@@ -34,10 +35,10 @@ const FRAME_HEADER_LEN: usize = 2 + 1 + 4;
 /// Why a command cannot be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// Over [`COMMAND_MAX`].
+    /// The encoded command is larger than [`COMMAND_MAX`].
     #[error("the write takes {len} bytes in the Raft log; the maximum is {COMMAND_MAX}")]
     TooLarge { len: usize },
-    /// The serializer refused it.
+    /// Serialization failed.
     #[error("the command cannot be encoded: {0}")]
     Invalid(String),
 }
@@ -74,26 +75,26 @@ impl Frame {
         encode_command(&origin, &envelope.command)
     }
 
-    /// Its size in a batch, in bytes.
+    /// The frame's size in bytes, including its header.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Never true.
+    /// Always false, because a frame has a header.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The feature level that a member must have to read it ([`record`]).
+    /// The feature level that a node needs to decode this command (see [`record`]).
     #[must_use]
     pub const fn level(&self) -> u16 {
         self.level
     }
 }
 
-/// Joins frames to a batch.
+/// Joins encoded commands into a batch.
 #[must_use]
 pub fn join<F: Borrow<Frame>>(proposed_at: Timestamp, term: u64, frames: &[F]) -> Bytes {
     let size: usize = frames.iter().map(|frame| frame.borrow().len()).sum();
@@ -205,10 +206,10 @@ fn read_body<T: DeserializeOwned>(
     record::decode(format, body).map_err(|e| e.into_fault(&format!("command kind {kind}")))
 }
 
-/// The one table of commands, for every dispatch over all of them: `commands!(with)` calls the macro `with` with a line
-/// for each.
+/// The table of all commands, for code that dispatches over them. `commands!(with)` calls the macro `with` with one
+/// line per command.
 ///
-/// A line is number and version in the format, for ever; then the variant and its struct.
+/// A line has the command's kind number and version, which never change, followed by its enum variant and struct.
 #[macro_export]
 macro_rules! commands {
     ($with:ident) => {
@@ -285,7 +286,7 @@ macro_rules! commands {
 
 macro_rules! kinds {
     ($($kind:literal, $version:literal: $area:ident($enum:ident::$variant:ident($body:ident));)*) => {
-        /// The numbers of all commands.
+        /// The kind numbers of all commands.
         pub const KINDS: &[u16] = &[$($kind),*];
 
         fn encode_command(origin: &Origin, command: &Command) -> Result<Frame, EncodeError> {
@@ -309,7 +310,7 @@ macro_rules! kinds {
             }
         }
 
-        /// A command of `kind` with made-up content; `None` for an unknown kind.
+        /// Generates a command of `kind` with random content; `None` for an unknown kind.
         #[cfg(feature = "testing")]
         pub fn sample(kind: u16, sampler: &mut record::testing::Sampler) -> Option<Envelope> {
             match kind {

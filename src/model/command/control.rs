@@ -1,4 +1,4 @@
-//! Commands about plans and managed resources. A plan is named by its whole hash.
+//! Defines the commands for plans and managed resources. They identify a plan by its full hash.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,27 +24,28 @@ pub enum ControlCommand {
     Steer(SteerResource),
 }
 
-/// Stores a plan; its parts follow. It takes over the approvals of one with the same hash that is neither begun nor ended.
+/// Stores a plan; later commands store its parts. The plan inherits the approvals of an existing plan with the same
+/// hash, if that plan has neither started nor ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutPlan {
     pub frozen: FrozenPlan,
-    /// The caller's token, or the one that minted it.
+    /// The caller's token, or its parent if it is a derived token.
     pub author: String,
     pub source_ref: Option<String>,
     pub evaluation: Evaluation,
 }
 
-/// Stores the next part of a plan. One that is there changes nothing.
+/// Stores the next part of a plan. Repeating a stored part changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutPlanPart {
     pub hash: String,
-    /// Keeps two uploads from mixing.
+    /// Prevents parts of two different uploads from being mixed.
     pub base_hash: String,
     pub number: u32,
     pub part: PlanPart,
 }
 
-/// Records something about a plan that has not ended.
+/// Records an approval, rejection or other review result for a plan that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewPlan {
     pub hash: String,
@@ -53,31 +54,32 @@ pub struct ReviewPlan {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlanReview {
-    /// By this token, or one that it minted.
+    /// Approves the plan on behalf of this token. A derived token counts as its parent.
     Approve(String),
     Reject,
-    /// The base of this resource has moved.
+    /// Marks the plan as stale, because this resource has changed since planning.
     Stale(ResourceName),
     Evaluate(Evaluation),
-    /// This person lifts the rejection.
+    /// Withdraws the plan's rejection on behalf of this user.
     Reopen(String),
 }
 
-/// Carries out the next changes of a plan, all of one part. It ends in front of the first that is refused.
+/// Applies a plan's next changes, which all belong to one part. It stops at the first change that is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepPlan {
     pub hash: String,
-    /// How many changes were applied when it was made; otherwise `Superseded`.
+    /// The expected number of changes already applied. A mismatch returns `Superseded`.
     pub seen: u32,
-    /// One for each change.
+    /// One item for each change.
     pub items: Vec<PlanItem>,
 }
 
-/// How one change is carried out. Made when it is applied, not when it is planned: a schedule's next occurrence depends on that.
+/// The writes that carry out one planned change. They are built when the plan is applied, because a schedule's next
+/// occurrence depends on that time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanItem {
     pub writes: Vec<ObjectWrite>,
-    /// Apply gives it its version.
+    /// The policy to store. The state machine assigns its version.
     pub policy: Option<PolicyVersion>,
     pub provider: Option<ProviderSettings>,
 }
@@ -88,7 +90,7 @@ pub struct ForceWrite {
     pub write: ObjectWrite,
 }
 
-/// Deletes pruned resources whose hold has ended. What is in use is released instead.
+/// Deletes pruned resources whose hold period has ended. A resource that is still in use becomes unmanaged instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndHolds {
     pub names: Vec<ResourceName>,
@@ -96,12 +98,12 @@ pub struct EndHolds {
 
 macro_rules! writes {
     ($($name:ident($body:ty): $area:ident($variant:path);)*) => {
-        /// An ordinary command inside one of these.
+        /// An ordinary write command, embedded in a control plane command.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum ObjectWrite { $($name($body),)* }
 
         impl ObjectWrite {
-            /// `None`: no manifest has a say in `command`.
+            /// Wraps `command`; `None` if it does not write anything that a manifest can manage.
             #[must_use]
             pub fn of(command: &Command) -> Option<Self> {
                 match command {
@@ -137,19 +139,19 @@ writes! {
 /// Why a command about a plan or a managed object changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlRefusal {
-    /// By this collection.
+    /// The object is managed by this collection.
     Managed(String),
     PlanNotFound,
-    /// The plan's status does not allow it.
+    /// The plan's status does not allow the command.
     Status(crate::control::PlanStatus),
-    /// The evaluation is not that of the policies as they are now.
+    /// The policies have changed since the plan was evaluated.
     PolicyMoved,
     BaseMoved(ResourceName),
     OwnPlan,
     NoApprover,
-    /// A tenant cannot be deleted while this resource of it is managed.
+    /// The tenant cannot be deleted, because it owns this managed resource.
     TenantManaged(ResourceName),
-    /// What is under way at a provider does not allow it; says why, and what to do.
+    /// An operation in progress at a provider prevents the command. The message says why, and what to do.
     Busy(String),
     NotAtProvider,
 }

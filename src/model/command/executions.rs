@@ -1,4 +1,4 @@
-//! Commands about executions outside a lease.
+//! Defines the commands that create and change executions, apart from lease commands.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,23 +12,23 @@ use punctual_base::ids::{ExecutionId, QueueId, TenantId};
 use punctual_base::time::Timestamp;
 pub use punctual_base::vocabulary::{CancelMode, OnConflict};
 
-/// Most items in one [`ProcessDue`].
+/// Maximum number of items in one [`ProcessDue`].
 pub const DUE_ITEMS_MAX: usize = 200;
 
-/// See each variant.
+/// A command that creates or changes executions or batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExecutionCommand {
-    /// Creates one directly.
+    /// Creates an execution without a schedule.
     Submit(Box<SubmitExecution>),
-    /// Asks for its end.
+    /// Cancels an execution.
     Cancel(CancelExecution),
-    /// Deletes a final one.
+    /// Deletes a finished execution.
     Delete(DeleteExecution),
-    /// Moves executions whose time has come.
+    /// Processes executions and timers that have become due.
     ProcessDue(ProcessDue),
     /// Runs a dead letter again.
     Replay(ReplayExecution),
-    /// Moves the time of one that waits.
+    /// Changes the due time of a waiting execution.
     Reschedule(RescheduleExecution),
     /// Creates a batch.
     CreateBatch(Box<CreateBatch>),
@@ -36,43 +36,44 @@ pub enum ExecutionCommand {
     SteerBatch(SteerBatch),
 }
 
-/// A unique key with what to do when it is taken.
+/// A unique key and its conflict policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UniqueKey {
     /// The key, unique among open executions of the tenant.
     pub key: String,
-    /// When it is held.
+    /// What to do if an open execution already has the key.
     pub on_conflict: OnConflict,
     /// With [`OnConflict::BufferOne`]: the new execution replaces the one that has not started.
     pub keep_latest: bool,
 }
 
-/// Creates an execution. With a chosen id that exists: `existing` when the fingerprint is equal, else a conflict.
+/// Creates an execution. If the client-chosen id already exists, the outcome is `existing` when the fingerprints match,
+/// and a conflict otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmitExecution {
-    /// Owner; must exist.
+    /// The owning tenant, which must exist.
     pub tenant: TenantId,
-    /// Its line; created if it does not exist.
+    /// The execution's queue, which is created if it does not exist.
     pub queue: QueueId,
-    /// Chosen id; `None`: minted.
+    /// The client-chosen id; `None`: an id is generated.
     pub id: Option<ExecutionId>,
-    /// What to run.
     pub template: JobTemplate,
-    /// When it may become ready; at or before log time: at once.
+    /// When the execution becomes ready. A time at or before log time means immediately.
     pub due_at: Timestamp,
-    /// At most one open.
+    /// Prevents a second open execution with the same key.
     pub unique: Option<UniqueKey>,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,
     /// Hash of the request's content (canonical JSON).
     pub fingerprint: u64,
-    /// The dead letter that it runs again.
+    /// The dead letter that this execution replays.
     pub replay_of: Option<ExecutionId>,
     /// Executions that must end first.
     pub after: Option<After>,
-    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
+    /// given as a delay.
     pub due_offset: Option<i64>,
-    /// The batch that it joins.
+    /// The batch to add the execution to.
     pub batch: Option<AddToBatch>,
 }
 
@@ -81,51 +82,55 @@ pub struct SubmitExecution {
 pub struct CancelExecution {
     pub tenant: TenantId,
     pub id: ExecutionId,
-    /// For a leased one.
+    /// How to cancel the execution if it is leased.
     pub mode: CancelMode,
-    /// What must hold.
+    /// Precondition on the execution's current revision.
     pub expect: Expect,
 }
 
-/// Deletes a final execution's history row (its ledger row stays).
+/// Deletes a finished execution's history row. Its entry in the schedule's occurrence history stays.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteExecution {
     pub tenant: TenantId,
     pub id: ExecutionId,
-    /// Only if it is a dead letter.
+    /// Delete the execution only if it is a dead letter.
     pub dead_only: bool,
 }
 
-/// Makes a new execution of a dead letter: the same work with the same settings, due now. A dead letter that was replayed
-/// answers `existing` with that replay, unless `force`.
+/// Replays a dead letter as a new execution with the same job and settings, due now. If it was already replayed, the
+/// outcome is `existing` with that replay, unless `force` is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayExecution {
     pub tenant: TenantId,
     /// The dead letter.
     pub id: ExecutionId,
-    /// Once more, although it was replayed; and at once, although it never ran for the sake of a dependency.
+    /// Replay even if there is an earlier replay or an unmet dependency. From feature level 3, this also allows any
+    /// finished execution.
     pub force: bool,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,
 }
 
-/// Changes when an open execution that is not leased may run: its due time, or after a first lease its next attempt.
+/// Changes when an open, unleased execution may run: its due time or, after its first lease, the time of its next
+/// attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RescheduleExecution {
     pub tenant: TenantId,
     pub id: ExecutionId,
-    /// When; `None`: at once, and one that may run already, or does, stays as it is.
+    /// The new time. `None` means now, and leaves a ready or running execution unchanged.
     pub due_at: Option<Timestamp>,
-    /// What must hold.
+    /// Precondition on the execution's current revision.
     pub expect: Expect,
-    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
+    /// given as a delay.
     pub due_offset: Option<i64>,
 }
 
-/// Moves what is due: waiting or backing off → ready (or dead-lettered, when `timeouts.total` has passed); deadline of a
-/// ready one → expired or dead-lettered. An item whose owner no longer has
-/// exactly this entry is passed over (it moved meanwhile). Items later than log time are passed over too.
-/// An execution whose due time has not followed the latest correction of the clock does only that, whenever it is due.
+/// Processes entries of the due index. A waiting or backing-off execution becomes ready, or is dead-lettered if
+/// `timeouts.total` has passed. A ready execution that reaches its deadline expires or is dead-lettered.
+///
+/// An entry is ignored if its owner has a different entry by now, or if it is later than log time. An execution whose
+/// due time is not yet adjusted to the latest clock correction is only adjusted, whenever it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessDue {
     /// Entries of kinds `Execution`, `StartDeadline`, `Alarm`, `Batch` and `Join`; at most [`DUE_ITEMS_MAX`].

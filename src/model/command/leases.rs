@@ -1,4 +1,4 @@
-//! Commands about leases: granting, renewing, reporting, ending.
+//! Defines the commands that grant, renew and end leases.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,35 +6,36 @@ use crate::log::LogChunk;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
 use punctual_base::time::Millis;
 
-/// Most items in one command of this area.
+/// Maximum number of items in one lease command.
 pub const ITEMS_MAX: usize = 250;
 
-/// See each variant.
+/// A command that grants, updates or ends leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseCommand {
     /// Gives ready executions to one worker.
     Grant(GrantLeases),
-    /// What a worker says of its leases.
+    /// Applies a worker's reports about its leases.
     Report(ReportLeases),
     /// Ends leases whose time is over.
     Expire(ExpireLeases),
-    /// Ends leases by an operator's word, or because their answer could not be delivered.
+    /// Ends leases at an operator's request, or because the claim response could not be delivered.
     Revoke(RevokeLeases),
 }
 
-/// Grants leases on ready executions, in order. Apply re-checks state, pauses, limits and rates for each; one that no
-/// longer fits is answered with why, and is parked at its key when the key is what blocks it.
+/// Grants leases on ready executions, in order. The state machine rechecks each execution's state, pauses, limits and
+/// rates, and returns the reason if it cannot grant the lease. An execution that is blocked by its concurrency key is
+/// parked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantLeases {
-    /// To whom.
+    /// The worker that receives the leases.
     pub worker: WorkerId,
-    /// Of the claim.
+    /// The claim's request id.
     pub request_id: Option<String>,
     /// Length of each lease, 1 s – 24 h.
     pub duration: Millis,
-    /// The worker must confirm the start within this (≤ 10 s).
+    /// Time within which the worker must confirm the start; at most 10 s.
     pub start_confirmation: Option<Millis>,
-    /// Queue and what to grant of it.
+    /// The executions to lease.
     pub items: Vec<GrantItem>,
 }
 
@@ -46,21 +47,19 @@ pub struct GrantItem {
     pub execution: ExecutionId,
 }
 
-/// How a worker names a lease: compared in apply, item by item.
+/// Identifies a lease in a worker's report. The state machine checks it against the live lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRef {
     pub execution: ExecutionId,
     pub attempt: u32,
-    /// The fencing token.
     pub fencing_token: u64,
 }
 
-/// A worker's word on its leases. Judged by the envelope's `received_at`.
+/// A worker's reports about its leases. Deadlines are checked against the envelope's `received_at`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportLeases {
-    /// Who says so.
     pub worker: WorkerId,
-    /// What; at most [`ITEMS_MAX`].
+    /// The reports; at most [`ITEMS_MAX`].
     pub items: Vec<ReportItem>,
 }
 
@@ -68,59 +67,58 @@ pub struct ReportLeases {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportItem {
     pub lease: LeaseRef,
-    /// What happened.
     pub action: ReportAction,
 }
 
-/// What a worker says of one lease.
+/// The update that a worker reports for one lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportAction {
-    /// Still at it.
+    /// Extends the lease, because the job is still running.
     Renew {
-        /// New length from `received_at`; `None`: as before.
+        /// New lease duration, counted from `received_at`; `None` keeps the previous duration.
         duration: Option<Millis>,
-        /// JSON text; `None`: as before.
+        /// The job's progress as JSON text; `None` keeps the previous value.
         progress: Option<Vec<u8>>,
     },
-    /// Done.
+    /// The job succeeded.
     Complete {
-        /// JSON text; empty: none.
+        /// The job's result as JSON text; empty if there is none.
         result: Vec<u8>,
-        /// It was cut.
+        /// Whether the result was truncated.
         truncated: bool,
     },
-    /// Failed.
+    /// The job failed.
     Fail {
         /// JSON text of the error; empty: none.
         error: Vec<u8>,
         /// The error's type, compared with `retry.non_retryable`.
         error_type: Option<String>,
-        /// The worker's own word: `false` dead-letters at once.
+        /// Whether the worker allows a retry. `false` dead-letters the execution immediately.
         retryable: bool,
-        /// The worker's own delay, clamped to `max_backoff`.
+        /// The retry delay that the worker requests, clamped to `max_backoff`.
         retry_in: Option<Millis>,
-        /// Uniform draw for the backoff's jitter.
+        /// Uniformly distributed random number for the backoff's jitter.
         draw: u32,
-        /// It was cut.
+        /// Whether the error was truncated.
         truncated: bool,
     },
-    /// Given back; no attempt spent.
+    /// Gives the execution back without using up an attempt.
     Release {
-        /// Before it may be leased again.
+        /// Delay before the execution may be leased again.
         delay: Millis,
         reason: Option<String>,
-        /// Uniform draw, for the release that counts as a failure.
+        /// Random number for the jitter, in case the release causes a backoff.
         draw: u32,
     },
     /// Output of the job. It does not renew the lease.
     Log(LogChunk),
 }
 
-/// Ends the leases that log time has overtaken (effective deadline, attempt or total time-out, start confirmation);
-/// one that was renewed meanwhile is passed over.
+/// Ends leases that have passed a deadline in log time: the lease deadline, the attempt or total timeout, or the start
+/// confirmation. A lease that was renewed meanwhile is left alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLeases {
-    /// Which; at most [`ITEMS_MAX`].
+    /// The leases to expire; at most [`ITEMS_MAX`].
     pub items: Vec<ExpireItem>,
 }
 
@@ -129,25 +127,25 @@ pub struct ExpireLeases {
 pub struct ExpireItem {
     pub tenant: TenantNo,
     pub lease: LeaseRef,
-    /// Uniform draw for the backoff's jitter.
+    /// Uniformly distributed random number for the backoff's jitter.
     pub draw: u32,
 }
 
-/// Why a lease is taken away.
+/// Why a lease is revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RevokeCause {
-    /// An operator's word: counts as a lease loss.
+    /// An operator revoked the lease. This counts as a lease loss.
     Operator,
-    /// The claim's answer had nobody to go to: spends no attempt.
+    /// The claim response could not be delivered. This uses up no attempt.
     Undelivered,
-    /// The worker signed off: spends no attempt.
+    /// The worker signed off. This uses up no attempt.
     SignOff,
 }
 
-/// Ends leases.
+/// Ends leases before their deadline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeLeases {
     pub cause: RevokeCause,
-    /// Which; at most [`ITEMS_MAX`].
+    /// The leases to revoke; at most [`ITEMS_MAX`].
     pub items: Vec<ExpireItem>,
 }

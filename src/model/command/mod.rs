@@ -1,12 +1,11 @@
-//! Commands: wanted changes, as they travel in the Raft log.
+//! Defines commands: the state changes that are replicated through the Raft log. The API and the leader create them,
+//! `state` applies them, and [`codec`] defines their stable encoding.
 //!
-//! Purpose: the envelope and one enum an area. Callers: only `api::actions` and `leader` make commands; `state` applies
-//! them; [`codec`] gives them their frozen bytes.
 //! Invariants:
-//! 1. A command carries everything apply needs: instants, zone results, random draws, and what its maker read
-//!    (revision, cursor), so that apply can compare and swap.
+//! 1. A command carries everything that the state machine needs: timestamps, results of time zone calculations, random
+//!    numbers, and the expected state (revision, cursor) for compare-and-swap.
 //! 2. A command touches at most 1,000 rows and encodes to at most [`codec::COMMAND_MAX`] bytes.
-//! 3. Kinds and versions are numbers of ours ([`codec`]), never the order of a Rust enum.
+//! 3. Kinds and versions are explicit numbers ([`codec`]), never the order of a Rust enum.
 
 pub mod admin;
 pub mod codec;
@@ -27,40 +26,42 @@ use punctual_base::time::Timestamp;
 /// Commands of one log entry, applied in order, atomically together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The leader's stamp. Replicated time becomes max(itself, this).
+    /// The leader's timestamp for the entry. Log time advances to it, but never goes back.
     pub proposed_at: Timestamp,
-    /// The Raft term that decided. Unless it is the term in office, every command but [`admin::TakeOffice`] answers
-    /// `NotInOffice` and changes nothing.
+    /// The Raft term in which the leader built the commands. Unless it is the recorded leadership term, every command
+    /// but [`admin::TakeOffice`] returns `NotInOffice` and changes nothing.
     pub term: u64,
     pub commands: Vec<Envelope>,
 }
 
-/// An idempotency key, scoped and hashed by the action (tenant + method + path + key), with the request's content.
+/// A hashed idempotency key, scoped by tenant, method and path, with a fingerprint of the request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
     /// First 16 bytes of SHA-256 over scope and key.
     pub hash: [u8; 16],
-    /// First 8 bytes of SHA-256 over the canonical JSON of the body: another one under the same key is a conflict.
+    /// First 8 bytes of SHA-256 over the body's canonical JSON. A different fingerprint under the same key is a
+    /// conflict.
     pub fingerprint: u64,
 }
 
-/// One command with who, why and for which request.
+/// A command with its metadata: the actor, the reason and the originating request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     pub actor: Actor,
-    /// Why, in their words; at most 1 KiB.
+    /// The reason that the user gave; at most 1 KiB.
     pub reason: Option<String>,
-    /// Id of the request, for support.
+    /// Id of the request, for troubleshooting.
     pub request_id: Option<String>,
-    /// Leader's stamp on arrival (≤ `proposed_at`). Workers' calls are judged by it; `None`: by `proposed_at`.
+    /// When the leader received the request (≤ `proposed_at`). Lease deadlines are checked against this time, or
+    /// against `proposed_at` if it is `None`.
     pub received_at: Option<Timestamp>,
-    /// Makes a repeat answer the first outcome.
+    /// If set, a repeated command returns the outcome of the first one.
     pub idempotency: Option<Idempotency>,
     pub command: Command,
 }
 
 impl Envelope {
-    /// A command of the leader's own.
+    /// Wraps a command that the leader issues itself.
     #[must_use]
     pub const fn leader(command: Command) -> Self {
         Self {
@@ -74,33 +75,27 @@ impl Envelope {
     }
 }
 
-/// Everything that can be wanted.
+/// Any command that the state machine can apply, grouped by area.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// See [`admin`].
     Admin(admin::AdminCommand),
-    /// See [`schedules`].
     Schedule(schedules::ScheduleCommand),
-    /// See [`control`].
     Control(control::ControlCommand),
-    /// See [`executions`].
     Execution(executions::ExecutionCommand),
-    /// See [`leases`].
     Lease(leases::LeaseCommand),
-    /// See [`operations`].
     Operation(operations::OperationCommand),
 }
 
-/// What a write demands of the object's present state.
+/// The precondition of a conditional write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect {
-    /// Nothing.
+    /// No precondition.
     #[default]
     Any,
-    /// It must not exist (`If-None-Match: *`).
+    /// The object must not exist (`If-None-Match: *`).
     Absent,
-    /// It must exist.
+    /// The object must exist.
     Present,
-    /// It must exist with this revision (`If-Match`).
+    /// The object must exist with this revision (`If-Match`).
     Revision(Revision),
 }

@@ -1,4 +1,4 @@
-//! Commands about operations.
+//! Defines the commands that create, control and advance bulk operations.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +12,12 @@ use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 
-/// Most items of one [`StepOperation`]: each writes some rows.
+/// Maximum number of items in one [`StepOperation`] before feature level 3. It is low because each item writes several
+/// rows.
 pub const ITEMS_MAX: usize = 100;
 
-/// Most items of one [`StepOperation`] in a cluster of feature level `level`. Nodes of level 2 reject more than [`ITEMS_MAX`].
+/// Maximum number of items in one [`StepOperation`] at feature level `level`. Nodes of level 2 reject more than
+/// [`ITEMS_MAX`].
 #[must_use]
 pub const fn items_max(level: u16) -> usize {
     if feature::LARGE_OPERATION_STEPS.is_in(level) {
@@ -25,63 +27,63 @@ pub const fn items_max(level: u16) -> usize {
     }
 }
 
-/// See each variant.
+/// A command for a bulk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationCommand {
-    /// Begins one.
+    /// Starts an operation.
     Create(Box<CreateOperation>),
-    /// Pauses, resumes or aborts one.
+    /// Pauses, resumes or aborts an operation.
     Steer(SteerOperation),
-    /// Carries out a piece of one.
+    /// Processes an operation's next items.
     Step(StepOperation),
 }
 
-/// Begins an operation.
+/// Starts a bulk operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateOperation {
-    /// Whose work it is about.
+    /// The tenant whose objects the operation changes.
     pub tenant: TenantId,
-    /// What is wanted.
     pub spec: OperationSpec,
-    /// How much matches now.
+    /// Number of objects that currently match the filter.
     pub matched: u64,
-    /// There is more than that.
+    /// Whether counting stopped early, so that more than `matched` objects match.
     pub at_least: bool,
 }
 
-/// Where an operation is steered.
+/// A request to pause, resume or abort a bulk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Steer {
-    /// It stops until it is resumed.
+    /// Stops the operation until it is resumed.
     Pause,
-    /// It goes on, with a new canary if it has one.
+    /// Continues the operation, starting with new canary executions if it uses them.
     Resume,
-    /// It ends.
+    /// Ends the operation permanently.
     Abort,
 }
 
-/// Changes whether an operation goes on. A repeat changes nothing.
+/// Pauses, resumes or aborts a bulk operation. Repeating the command changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteerOperation {
     pub operation: OperationId,
-    /// Where to.
+    /// The requested action.
     pub to: Steer,
 }
 
-/// Carries out the next items of a running operation, in the name of who made it. Compared and swapped on `seen`; otherwise
-/// `Superseded`. A refusal that passes by itself (a quota, an overlap) ends the step in front of its item.
+/// Processes the next items of a running operation, on behalf of its creator. Returns `Superseded` unless `seen`
+/// matches the operation's step count. A temporary rejection, such as a quota or an overlap, ends the step before that
+/// item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepOperation {
     pub operation: OperationId,
-    /// How many steps the leader read.
+    /// The operation's step count when the leader built this command.
     pub seen: u64,
-    /// What is done, in order; at most [`items_max`].
+    /// The items to process, in order; at most [`items_max`].
     pub items: Vec<OperationItem>,
-    /// Where the next step begins if all items are dealt with; `None`: nothing is left.
+    /// The operation's cursor after all items are processed; `None`: nothing is left.
     pub next: Option<Vec<u8>>,
 }
 
-/// One thing that an operation does: a command like that of a person.
+/// One item of a bulk operation: a command for a single object, like those that users send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationItem {
     /// Runs a dead letter again.
@@ -104,37 +106,38 @@ pub enum OperationItem {
     BackfillChain(BackfillChain),
 }
 
-/// Gives a schedule the changes of the operation whose item it is; they are not repeated in each.
+/// Applies a bulk operation's changes to one schedule. The changes are stored in the operation, not repeated in each
+/// item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// What must hold.
+    /// Precondition on the schedule's current revision.
     pub expect: Expect,
 }
 
-/// Creates an execution for a nominal time of the past, beside the schedule's cursor. While its policy wants it to wait for others,
-/// it is refused with `Overlap`.
+/// Creates an execution for a past scheduled time, without moving the schedule's cursor. Rejected with `Overlap` while
+/// the overlap policy requires waiting for other executions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillOccurrence {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// Which schedule of that name.
+    /// Distinguishes the schedule from a deleted one with the same name.
     pub incarnation: u64,
-    /// The nominal time.
+    /// The scheduled time to run.
     pub nominal_at: Timestamp,
-    /// Instead of the schedule's own policy.
+    /// Overrides the schedule's overlap policy.
     pub overlap: Option<Overlap>,
     /// See [`BackfillOptions::skip_succeeded`].
     pub skip_succeeded: bool,
 }
 
-/// Runs the schedules of a chain for one past nominal time, each after its parents. It is refused as a whole while one of them
-/// would be refused as a [`BackfillOccurrence`].
+/// Runs the schedules of a chain for one past scheduled time, each after its parents. The whole item is rejected if any
+/// of them would be rejected as a [`BackfillOccurrence`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillChain {
     pub tenant: TenantId,
-    /// The time of the schedule that the operation names.
+    /// The scheduled time of the schedule that is being backfilled.
     pub nominal_at: Timestamp,
     pub options: BackfillOptions,
     /// Each schedule with its own time, which can differ from `nominal_at` within a window.
@@ -142,7 +145,7 @@ pub struct BackfillChain {
 }
 
 impl OperationItem {
-    /// The end of the key of what it is done to: where the operation goes on behind it.
+    /// The operation's cursor after this item: the key suffix of its object, or the scheduled time of a backfill.
     #[must_use]
     pub fn place(&self) -> Vec<u8> {
         let name = match self {

@@ -1,9 +1,10 @@
-//! Outcomes and effects: what apply answers.
+//! Defines the results of applying commands. An [`Outcome`] goes to the caller of a command, matched by its position in
+//! the batch. An [`Effect`] goes to the leader as a hint.
 //!
-//! Purpose: an [`Outcome`] goes to the caller of a command, by its position in the batch; an [`Effect`] goes to the
-//! leader, as a hint. Outcomes of commands with an idempotency key are stored, so these types follow the
-//! rules of [`punctual_base::record`].
-//! Invariants: a [`Refusal`] changed nothing. Losing an effect costs latency, never correctness.
+//! Outcomes of commands with an idempotency key are stored, so these types follow the rules of
+//! [`punctual_base::record`].
+//!
+//! Invariants: a rejected command ([`Refusal`]) changes nothing. Losing an effect costs latency, never correctness.
 
 use std::sync::Arc;
 
@@ -19,100 +20,93 @@ use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, Tenan
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::LostReason;
 
-/// What a write did to the object it names.
+/// The effect of a write on its target object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
-    /// It did not exist.
     Created,
-    /// It changed.
     Updated,
-    /// It was so already.
+    /// The object already had the requested state.
     Unchanged,
-    /// Another one, made earlier, answers.
+    /// An existing object is returned instead of a new one.
     Existing,
-    /// It took the place of another one.
+    /// The new object replaced another one.
     Replaced,
-    /// It is gone.
     Deleted,
 }
 
-/// The answer to one command.
+/// The result of applying one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// A command without a more exact answer was carried out.
+    /// The command succeeded and has no further result.
     Done,
     /// A tenant, queue, key, pause or setting was written.
     Written {
-        /// What it did.
         written: Written,
         /// Revision of the object now.
         revision: Revision,
     },
     /// A schedule was written.
     Schedule {
-        /// What it did.
         written: Written,
         incarnation: u64,
         generation: u64,
         revision: Revision,
-        /// Occurrences of a pause that a resume created after all.
+        /// Number of occurrences missed during a pause that the resume caught up.
         caught_up: u64,
-        /// Occurrences of a pause that a resume skipped.
+        /// Number of occurrences missed during a pause that the resume skipped.
         skipped: u64,
     },
     /// An execution was created or found.
     Submitted {
-        /// What it did.
         written: Written,
         tenant: TenantNo,
         execution: ExecutionId,
     },
-    /// Occurrences were decided.
+    /// A schedule's due occurrences were turned into executions or skipped.
     Fired {
         created: Vec<ExecutionId>,
-        /// Nominal times skipped.
+        /// Number of scheduled times skipped.
         skipped: u64,
     },
-    /// What a cancel did.
+    /// The result of a cancellation.
     Cancelled(CancelDid),
-    /// Grants, by item.
+    /// One result for each requested grant.
     Granted(Vec<GrantResult>),
-    /// Reports, by item.
+    /// One result for each report item.
     Reported(Vec<ReportResult>),
-    /// Items of a `ProcessDue`, `Expire` or `Revoke` that were carried out.
+    /// The number of items that a command such as `ProcessDue`, `Expire` or `Revoke` carried out.
     Processed { done: u32 },
-    /// Refused; nothing changed.
+    /// The command was rejected and changed nothing.
     Refused(Refusal),
     /// The stored outcome of an earlier command with the same idempotency key.
     Replayed(Box<Outcome>),
 }
 
-/// The answer of a command with an idempotency key.
+/// The stored outcome of a command with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
-    /// Of the request's body.
+    /// Hash of the request body.
     pub fingerprint: u64,
-    /// What was answered.
     pub outcome: Outcome,
-    /// Log index (base included) of the entry that answered.
+    /// Log index (including the index base) of the entry that produced the outcome.
     pub index: u64,
 }
 
-/// What a cancel did.
+/// The result of a request to cancel an execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelDid {
-    /// It was not leased (or `mode: now`) and is cancelled.
+    /// The execution is cancelled, because it was not leased or the mode was `now`.
     Cancelled,
-    /// It is leased: the worker will be told.
+    /// The execution is leased, and its worker will be asked to stop.
     Requested,
-    /// It was final already.
+    /// The execution had already finished.
     AlreadyFinal(ExecutionState),
 }
 
-/// The answer to one grant.
+/// The result of trying to grant one lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantResult {
-    /// Granted. What else a worker needs (payload, times) is read from the execution's row.
+    /// The lease was granted. The payload and times that the worker needs come from the execution's row.
     Granted(Box<Granted>),
     /// Not granted.
     Refused {
@@ -122,7 +116,7 @@ pub enum GrantResult {
     },
 }
 
-/// A granted lease with what its worker is told.
+/// A granted lease, with the execution to send to the worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
     pub lease: Arc<Lease>,
@@ -133,59 +127,61 @@ pub struct Granted {
 /// Why an execution was not granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantRefusal {
-    /// It is no longer ready.
+    /// The execution is no longer ready.
     NotReady,
-    /// Something it belongs to is paused.
+    /// The cluster, or the execution's tenant, queue, kind or key, is paused.
     Paused,
-    /// Its concurrency key is full: it is parked now.
+    /// The concurrency key is at its limit, so the execution is now parked.
     KeyFull,
     /// The queue's lease limit is reached.
     QueueFull,
     /// The tenant's lease limit is reached.
     TenantFull,
-    /// A rate limit admits the next one at this log time.
+    /// A rate limit allows no grant before this log time.
     RateLimited { until: Timestamp },
     /// The tenant may not use the queue.
     NotAllowed,
-    /// This entry granted an execution of the same id in another tenant: one of the next will do.
+    /// This log entry already granted an execution with the same id in another tenant. A later entry can grant this
+    /// one.
     Namesake,
-    /// A brake lets no more through just now.
+    /// A circuit breaker allows no further grant at the moment.
     Braked,
-    /// A throttle, or a limit of its key that does not park it, lets no more through just now. It stays where it is.
+    /// A throttle, or a concurrency key limit that does not park executions, allows no further grant at the moment. The
+    /// execution stays in its queue.
     Throttled,
 }
 
-/// The answer to one item of a report.
+/// The result of one item of a worker's report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportResult {
-    /// Accepted, now or the first time.
+    /// The report was accepted, or repeats an accepted report.
     Ok {
         /// A repeat of an accepted report.
         replayed: bool,
         /// State of the execution now.
         state: ExecutionState,
-        /// Time left of the lease, for a renewal: from `received_at` on the log's clock.
+        /// For a renewal, the lease's remaining time, counted from `received_at` in log time.
         expires_in: Option<Millis>,
         /// A cancel was requested.
         cancel_requested: bool,
         /// Next attempt, for `backing_off` or a delayed release.
         next_attempt_at: Option<Timestamp>,
-        /// Why it is final.
+        /// Why the execution finished, if it has.
         final_reason: Option<FinalReason>,
     },
-    /// Stale: changes nothing.
+    /// The lease has already ended, so the report changes nothing.
     LeaseLost {
-        /// The word of api.md: `lease_expired`, `attempt_timeout`, …, `unknown`.
+        /// Why the lease ended.
         reason: LostReason,
     },
 }
 
-/// Why a command changed nothing: the broken rule.
+/// The reason why the state machine rejected a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The batch's term is not in office.
+    /// The command batch's term is not the current leadership term.
     NotInOffice,
-    /// What the maker read has changed: plan again.
+    /// The state that the command was based on has changed. Read it again and rebuild the command.
     Superseded,
     /// The tenant does not exist.
     TenantNotFound,
@@ -195,21 +191,21 @@ pub enum Refusal {
     ScheduleNotFound,
     /// The execution does not exist.
     ExecutionNotFound,
-    /// The object's revision is another one.
+    /// The object's revision differs from the expected one.
     RevisionMismatch {
-        /// The present one; none when the object does not exist.
+        /// The current revision; the default value if the object does not exist.
         current: Revision,
     },
-    /// It exists already.
+    /// The object already exists.
     AlreadyExists {
         /// The present revision.
         revision: Revision,
     },
     /// The chosen id belongs to another execution with other content.
     IdConflict,
-    /// The unique key is held.
+    /// Another execution holds the unique key.
     UniqueKeyHeld {
-        /// By this open execution.
+        /// The open execution that holds the key.
         holder: ExecutionId,
     },
     /// The idempotency key was used with another request.
@@ -218,17 +214,16 @@ pub enum Refusal {
     Overlap { blocker: ExecutionId },
     /// A quota is used up.
     QuotaExceeded {
-        /// Its name in the API.
         quota: Quota,
         limit: u64,
-        /// What is in use.
+        /// The current usage.
         current: u64,
     },
     /// The tenant may not use the queue.
     QueueNotAllowed,
-    /// The queue holds work or a schedule names it.
+    /// The queue has open executions, or a schedule uses it.
     QueueInUse {
-        /// Open executions in it.
+        /// Number of open executions in the queue.
         open: u64,
     },
     /// The execution is not final.
@@ -239,37 +234,36 @@ pub enum Refusal {
     Protected,
     /// Only dead letters are replayed and discarded.
     NotDeadLettered {
-        /// What the execution is instead.
+        /// The execution's actual state.
         state: ExecutionState,
     },
     /// The execution is final.
     AlreadyFinal {
-        /// How it ended.
         state: ExecutionState,
     },
-    /// A worker has the execution.
+    /// A worker holds a lease on the execution.
     Leased,
     /// The operation does not exist.
     OperationNotFound,
     /// The operation has ended.
     OperationEnded,
-    /// An execution to run after is not known.
+    /// An execution named as a dependency does not exist.
     DependencyNotFound { execution: ExecutionId },
-    /// An execution to run after has not ended as it must.
+    /// A dependency has not ended as `run_if` requires.
     DependencyUnmet { blocker: ExecutionId },
     /// The tenant is being deleted.
     TenantDeleting {
-        /// By this operation.
+        /// The bulk operation that deletes the tenant.
         operation: punctual_base::ids::OperationId,
     },
     /// The calendar does not exist.
     CalendarNotFound,
-    /// Schedules name the calendar.
+    /// Schedules still use the calendar.
     CalendarInUse {
-        /// So many.
+        /// Number of schedules that use the calendar.
         schedules: u64,
     },
-    /// It is about a plan or a managed object.
+    /// A rejection concerning a plan or a managed object.
     Control(super::control::ControlRefusal),
     /// The batch does not exist.
     BatchNotFound,
@@ -277,7 +271,7 @@ pub enum Refusal {
     BatchClosed { state: BatchState },
     /// The schedule would run after itself.
     ScheduleCycle {
-        /// From the schedule to itself; each one runs after the next.
+        /// The cycle, starting and ending with the schedule. Each schedule runs after the next one.
         path: Vec<ScheduleId>,
     },
     /// It is no longer known on which hosts the run succeeded, so a replay needs `force`.
@@ -304,13 +298,13 @@ pub enum Quota {
     Keys,
     /// Paused kinds in the cluster.
     PausedKinds,
-    /// Tokens in the cluster, or minted by one token.
+    /// Tokens in the cluster, or tokens derived from one token.
     Tokens,
     /// Operations of a tenant that are under way.
     Operations,
     /// Executions that wait for one execution.
     Dependents,
-    /// Brakes in the cluster.
+    /// Circuit breakers in the cluster.
     Brakes,
     /// Calendars in the cluster.
     Calendars,
@@ -334,12 +328,12 @@ pub enum Quota {
     Followers,
     /// Schedules in the cluster that others run after.
     FollowedSchedules,
-    /// Schedules that one time of a backfill runs.
+    /// Schedules that a chain backfill runs for one scheduled time.
     ChainBackfill,
 }
 
 impl Quota {
-    /// The name in answers.
+    /// The quota's name in API responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -369,48 +363,49 @@ impl Quota {
     }
 }
 
-/// A ready execution, as the leader's lines hold it: enough to decide a grant without reading its row.
+/// An execution in the leader's ready queue, with enough data to decide on a grant without reading its row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadyItem {
     pub queue: QueueNo,
     pub tenant: TenantNo,
     pub priority: u8,
-    /// Time in its line key.
+    /// The timestamp in the ready queue key, which orders executions of equal priority.
     pub line_at: Timestamp,
     pub execution: ExecutionId,
-    /// The rest, as stored in the line's value.
+    /// The value of the execution's ready queue row.
     pub hint: LineValue,
 }
 
-/// The value of a ready line's row.
+/// The value of a ready queue row: the fields needed to match an execution to a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineValue {
-    /// Handler needed.
+    /// The handler that the worker must have.
     pub kind: Kind,
     /// Payload bytes.
     pub payload_len: u32,
     pub concurrency_key: Option<String>,
-    /// Labels that the worker must show.
+    /// Labels that the worker must have.
     pub requires: std::collections::BTreeMap<String, String>,
-    /// Workers that get it first.
+    /// The workers that are offered the execution first.
     pub prefers: Option<Box<Preference>>,
 }
 
-/// What apply tells the leader to do. Data, not action; delivered after the entry is in the store.
+/// A hint from the state machine to the leader. Effects are plain data, delivered after the entry's changes are in the
+/// store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Something becomes due at `entry.key.at`: arm it if that is near.
+    /// An entry was added to the due index. The leader sets a timer if it is due soon.
     ArmDue(DueEntry),
-    /// An entry left the index before its time.
+    /// An entry was removed from the due index before it became due.
     DisarmDue(DueEntry),
-    /// An execution entered a ready line.
+    /// An execution entered a ready queue.
     OfferReady(Box<ReadyItem>),
-    /// An execution left its ready line other than by a grant.
+    /// An execution left its ready queue without being granted.
     WithdrawReady {
         queue: QueueNo,
         tenant: TenantNo,
         priority: u8,
-        /// Time in its line key.
+        /// The timestamp in the execution's ready queue key.
         line_at: Timestamp,
         execution: ExecutionId,
     },
@@ -419,7 +414,7 @@ pub enum Effect {
         tenant: TenantNo,
         execution: ExecutionId,
         fencing_token: u64,
-        /// When something ends it.
+        /// The lease's earliest deadline.
         ends_at: Timestamp,
     },
     /// A lease ended: slots are free.
@@ -429,37 +424,36 @@ pub enum Effect {
         execution: ExecutionId,
         fencing_token: u64,
         worker: WorkerId,
-        /// Its concurrency key, of which a slot is free.
+        /// The concurrency key whose slots the lease has freed.
         concurrency_key: Option<String>,
-        /// What became of the attempt.
         outcome: AttemptOutcome,
-        /// The attempt is spent, and another one follows.
+        /// Whether the attempt was used up and another one will follow.
         is_retried: bool,
     },
-    /// An execution became final: answer who waits for its result, and count it.
+    /// An execution finished. The leader responds to requests that wait for its result, and updates the metrics.
     AnnounceFinal {
         tenant: TenantNo,
         queue: QueueNo,
         execution: ExecutionId,
         state: ExecutionState,
         reason: FinalReason,
-        /// The schedule whose execution it was: what comes next of an `after_end` rule, or at an overlap, may change.
+        /// The execution's schedule, whose next run may now change because of an `after_end` rule or an overlap policy.
         schedule: Option<ScheduleId>,
     },
-    /// Occurrences became no executions: count them.
+    /// Occurrences were skipped. The leader counts them in the metrics.
     NoteSkipped {
-        /// The queue of their schedule.
+        /// The schedule's queue.
         queue: QueueNo,
         reason: SkipReason,
         count: u64,
     },
-    /// A pause, limit, weight or queue changed: admission must look again at everything.
+    /// A pause, limit, weight or queue changed, so the leader must recheck which jobs may be granted.
     ReviewAdmission,
-    /// Something happened to a batch, chain or host: count it.
+    /// A batch, chain or host event for the leader to count in the metrics.
     NoteGroup(GroupEvent),
 }
 
-/// What the metrics count about batches, chains and hosts.
+/// A batch, chain or host event that the metrics count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
     /// A batch ended.

@@ -1,4 +1,4 @@
-//! Commands about schedules that run at providers.
+//! Defines the commands for schedules that run at external providers.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,8 @@ use crate::provider::{ObservedJob, ResourceAction, SendOutcome};
 use punctual_base::ids::WorkerId;
 use punctual_base::time::{Millis, Timestamp};
 
-/// Who reports. Without this live lease in the provider's queue the answer is `Superseded`.
+/// Identifies the reporting worker. The command returns `Superseded` unless this lease is live and in the provider's
+/// queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderLease {
     pub provider: String,
@@ -17,7 +18,8 @@ pub struct ProviderLease {
     pub lease: LeaseRef,
 }
 
-/// Answers `Processed` with 1 if the worker may send; otherwise the lease has ended.
+/// Reports a worker's observation for the current step of a provider operation. Returns `Processed` with 1 if the
+/// worker may send its request to the provider; otherwise the lease has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportStep {
     pub by: ProviderLease,
@@ -28,10 +30,10 @@ pub struct ReportStep {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepObservation {
-    /// `None` without `error`: it is absent.
+    /// The job at the provider. `None` without an `error` means that the job does not exist.
     pub job: Option<ObservedJob>,
     pub error: Option<String>,
-    /// Of the call before it, as are the next three.
+    /// Outcome of the preceding request to the provider. The next three fields describe the same request.
     pub outcome: Option<SendOutcome>,
     pub detail: Option<String>,
     pub request_id: Option<String>,
@@ -39,38 +41,38 @@ pub struct StepObservation {
     pub adapter_version: Option<String>,
 }
 
-/// What takes zone data, and so is worked out by the leader.
+/// Inputs to a provider step that need time zone data, and so are computed by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepAid {
-    /// It holds for the step with this fence only.
+    /// The fencing number of the only step for which these inputs are valid.
     pub fence: u64,
-    /// If the operation's own is out of date.
+    /// A new policy evaluation, if the operation's stored one is outdated.
     pub evaluation: Option<Evaluation>,
-    /// Until the source of a move is between two due times.
+    /// Time to wait until the source job of a move is between two due times.
     pub wait: Millis,
-    /// Lets this scheduler's side of a move run the due times since the cut.
+    /// In a move to Punctual, resumes the schedule so that it runs the times due since the cutover.
     pub resume: Option<ResumeSchedule>,
-    /// Their number, if no side is this scheduler.
+    /// In a move between two external providers, the number of runs missed since the cutover.
     pub missed: u32,
 }
 
-/// A part of what a scan found to be new.
+/// Records one part of the changes that a provider scan found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordScan {
     pub by: ProviderLease,
-    /// Each is observed alone.
+    /// Resources that may have drifted. Each is then read individually.
     pub suspects: Vec<ResourceName>,
-    /// Jobs without a manifest; `None`: it is gone.
+    /// Jobs without a manifest, by name. `None` means that the job no longer exists.
     pub unmanaged: Vec<(String, Option<ObservedJob>)>,
-    /// In the last part, which ends the lease.
+    /// The scan's result. It is set only in the last part, which ends the lease.
     pub end: Option<ScanEnd>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScanEnd {
-    /// With so many unmanaged jobs.
+    /// The scan completed and found this many unmanaged jobs.
     Complete(u64),
-    /// The provider answered, and is not believed.
+    /// The provider listed too few of the managed jobs for the listing to be trusted.
     Short(String),
     Failed(String),
 }
@@ -79,8 +81,8 @@ pub enum ScanEnd {
 pub struct SteerResource {
     pub resource: ResourceName,
     pub action: ResourceAction,
-    /// The caller's token, or the one that minted it.
+    /// The caller's token, or its parent if it is a derived token.
     pub by: String,
-    /// Of a pause.
+    /// For a pause, the time at which it ends.
     pub until: Timestamp,
 }

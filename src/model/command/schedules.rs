@@ -1,4 +1,4 @@
-//! Commands about schedules and their occurrences.
+//! Defines the commands that change schedules and fire their occurrences.
 
 use std::sync::Arc;
 
@@ -13,47 +13,48 @@ use punctual_base::ids::{CalendarId, QueueId, Revision, ScheduleId, TenantId, Te
 use punctual_base::rule::{CalendarSpec, ZoneRelease};
 use punctual_base::time::Timestamp;
 
-/// Most occurrences and skip records in one [`FireOccurrences`].
+/// Maximum number of occurrences and skip records in one [`FireOccurrences`].
 pub const STEPS_MAX: usize = 100;
 
-/// See each variant.
+/// A command for schedules, calendars or time zone data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScheduleCommand {
-    /// Creates or replaces.
+    /// Creates or replaces a schedule.
     Put(Box<PutSchedule>),
-    /// Deletes. Open executions stay.
+    /// Deletes a schedule. Its open executions stay unless `cancel_open` is set.
     Delete(DeleteSchedule),
     /// Stops firing until resumed.
     Pause(PauseSchedule),
-    /// Fires again from now, catching up only what `steps` say.
+    /// Resumes firing, and catches up only the missed occurrences listed in `steps`.
     Resume(ResumeSchedule),
-    /// Follows a correction of the clock.
+    /// Adjusts a schedule to a clock correction.
     Retime(RetimeSchedule),
-    /// Creates an execution by hand.
+    /// Triggers a run manually.
     Trigger(TriggerSchedule),
-    /// Decides occurrences that are due and moves the cursor.
+    /// Runs or skips the due occurrences, and advances the schedule's cursor.
     Fire(FireOccurrences),
-    /// Removes a completed schedule whose time to be kept has passed.
+    /// Removes a completed schedule after its `keep_for` period.
     Remove(RemoveSchedule),
     /// Creates, replaces or deletes a named calendar.
     PutCalendar(PutCalendar),
     /// Activates zone data.
     PutZones(PutZones),
-    /// Lets schedules follow such changes.
+    /// Replans schedules after a change of calendars or time zone data.
     Replan(ReplanSchedules),
 }
 
-/// What the action planned, from the replicated zone data. The cursor is never earlier than the present one and `next`
-/// is later than the cursor: a plan that leads back answers `Superseded`.
+/// A schedule's new cursor and next occurrence, computed from the replicated time zone data. The cursor must not move
+/// back, and `next` must be later than the cursor; otherwise the command returns `Superseded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Nominal times up to here (included) are decided or lie before the schedule's time.
+    /// All scheduled times up to and including this one have been handled, or precede the schedule's start.
     pub cursor: Timestamp,
-    /// The next occurrence; `None`: there is none (the schedule completes when nothing of it is open).
+    /// The next occurrence. If there is none, the schedule completes once it has no open executions.
     pub next: Option<Planned>,
 }
 
-/// What the action read of the schedule before it planned: a change since then answers `Superseded`.
+/// The schedule state on which a command's plan is based. If the state has changed since, the command returns
+/// `Superseded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     pub incarnation: u64,
@@ -62,38 +63,41 @@ pub struct Seen {
     pub basis: Revision,
 }
 
-/// Creates or replaces a schedule. Equal content answers `unchanged` and changes nothing. Occurrences already due
-/// were fired by a command before this one in the same batch, unless `drop_pending`.
+/// Creates or replaces a schedule. Identical content returns `unchanged`. Unless the request has `drop_pending`, an
+/// earlier command in the same batch fires the occurrences that were already due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSchedule {
-    /// Owner; must exist.
+    /// The owning tenant, which must exist.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// Queue of its executions; created if it does not exist.
     pub queue: QueueId,
     pub spec: ScheduleSpec,
     pub plan: Plan,
-    /// `None`: the action saw no schedule of that name.
+    /// The expected schedule state; `None` if no schedule of this name existed when the command was built.
     pub seen: Option<Seen>,
-    /// What must hold.
+    /// Precondition on the schedule's current revision.
     pub expect: Expect,
-    /// Occurrences of the former definition that will not run: given up, or those of a pause under another rule.
+    /// Occurrences of the previous definition that will not run: dropped by the edit, or missed while paused under the
+    /// previous rule.
     pub dropped: Vec<SkipRecord>,
-    /// The occurrence of the former rule whose jittered due time lies ahead: it is created by the former definition, and the
-    /// new rule begins at once.
+    /// An occurrence of the previous rule that is not yet due because of jitter. Its execution uses the previous
+    /// definition, and the new rule starts immediately.
     pub kept: Option<Planned>,
-    /// What `plan` was made with: the latest calendars and zone data or, if the rule stays, the schedule's own basis.
+    /// The revision of the calendars and time zone data used for `plan`: the latest, or the schedule's current basis if
+    /// the rule is unchanged.
     pub basis: Revision,
 }
 
-/// Deletes a schedule. One created by the same entry answers `Superseded`: its successor would have its incarnation.
+/// Deletes a schedule. Returns `Superseded` if the same log entry created the schedule, because recreating it in that
+/// entry would reuse its incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// What must hold.
+    /// Precondition on the schedule's current revision.
     pub expect: Expect,
-    /// Cancel its open executions too, leased ones in this mode. `None`: they stay.
+    /// If set, also cancels the schedule's open executions, using this mode for leased ones.
     pub cancel_open: Option<CancelMode>,
 }
 
@@ -110,67 +114,69 @@ impl DeleteSchedule {
     }
 }
 
-/// Pauses a schedule; a paused one keeps its `since`, name and reason, and another `until` takes effect.
+/// Pauses a schedule. If it is already paused, only `until` changes; the pause keeps its start time, author and reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// What must hold.
+    /// Precondition on the schedule's current revision.
     pub expect: Expect,
-    /// Ends by itself then.
+    /// When the pause ends automatically.
     pub until: Option<Timestamp>,
 }
 
-/// Resumes a schedule; an active one stays as it is. By the leader (the end of a timed pause): `Superseded` unless
-/// `until` has passed.
+/// Resumes a schedule; an active schedule is unchanged. When the leader sends this to end a timed pause, it returns
+/// `Superseded` unless `until` has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// What must hold.
+    /// Precondition on the schedule's current revision.
     pub expect: Expect,
-    /// What the action read.
+    /// The expected schedule state.
     pub seen: Seen,
-    /// Where it goes on.
+    /// The new cursor and next occurrence.
     pub plan: Plan,
-    /// Decisions about the pause span, oldest first; at most [`STEPS_MAX`].
+    /// The runs and skips for the times missed during the pause, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
 }
 
-/// Brings a schedule to the cluster's offset; the only command that may move a cursor back. `Superseded` if it is there already.
+/// Adjusts a schedule to the cluster's clock offset. This is the only command that may move a cursor back. Returns
+/// `Superseded` if the schedule is already adjusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetimeSchedule {
     pub tenant: TenantNo,
     pub id: ScheduleId,
-    /// What the leader read.
+    /// The expected schedule state.
     pub seen: Seen,
-    /// The next occurrence that it read: the end of an execution, or a resume, changes that without moving the cursor.
+    /// The expected next occurrence. It is checked separately, because a resume or the end of an execution can change
+    /// it without moving the cursor.
     pub seen_next: Option<Planned>,
-    /// Where it goes on.
+    /// The new cursor and next occurrence.
     pub plan: Plan,
-    /// The rule keeps its spacing: its times, and its anchor if it has one, move by so many milliseconds.
+    /// For a rule that keeps its interval across the correction, the milliseconds by which its times and anchor move.
     pub shift: Option<i64>,
 }
 
-/// Creates an execution of a schedule now, beside its rule.
+/// Creates an extra execution of a schedule now, independently of its rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// JSON text instead of the template's payload.
+    /// JSON text that overrides the template's payload.
     pub payload: Option<Vec<u8>>,
-    /// Instead of the schedule's own overlap policy.
+    /// Overrides the schedule's overlap policy.
     pub overlap: Option<Overlap>,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,
 }
 
-/// One decision about nominal times.
+/// A decision to run one scheduled time, or to skip a range of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Create an execution (apply may still turn it into a skip: overlap, quota, pause of the tenant is not one).
+    /// Create an execution. The state machine may still skip it because of an overlap or a quota, but not because the
+    /// tenant is paused.
     Create {
-        /// The occurrence.
         planned: Planned,
         /// `Due` or `CatchUp`.
         cause: Cause,
@@ -179,19 +185,19 @@ pub enum Step {
     Skip(SkipRecord),
 }
 
-/// Decides the occurrences of one schedule up to `plan.cursor`, oldest first. Compared and swapped on `seen`;
-/// otherwise `Superseded` and nothing moved. A paused or completed schedule answers `Superseded` too.
+/// Runs or skips one schedule's occurrences up to `plan.cursor`, oldest first. Returns `Superseded` and changes nothing
+/// if the schedule no longer matches `seen`, or is paused or completed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FireOccurrences {
     pub tenant: TenantNo,
     pub id: ScheduleId,
-    /// What the leader read.
+    /// The expected schedule state.
     pub seen: Seen,
-    /// Decisions; at most [`STEPS_MAX`].
+    /// The runs and skips; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
-    /// Where it goes on.
+    /// The new cursor and next occurrence.
     pub plan: Plan,
-    /// What is left of the gap that it catches up.
+    /// The missed times that remain to be caught up after this command.
     pub catching_up: Option<CatchingUp>,
 }
 
@@ -200,16 +206,16 @@ pub struct FireOccurrences {
 pub struct RemoveSchedule {
     pub tenant: TenantNo,
     pub id: ScheduleId,
-    /// Which schedule of that name.
+    /// Distinguishes the schedule from a deleted one with the same name.
     pub incarnation: u64,
 }
 
-/// Creates, replaces or deletes a calendar. One that a schedule names is not deleted.
+/// Creates, replaces or deletes a calendar. A calendar that a schedule uses cannot be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutCalendar {
     pub tenant: TenantId,
     pub id: CalendarId,
-    /// `None` deletes it.
+    /// `None` deletes the calendar.
     pub spec: Option<Arc<CalendarSpec>>,
     pub expect: Expect,
 }
@@ -217,31 +223,31 @@ pub struct PutCalendar {
 /// Activates zone data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutZones {
-    /// It has every zone of the active one.
+    /// The new release, which contains every zone of the active release.
     pub release: Arc<ZoneRelease>,
-    /// Revision of the active one, as the action read it; another one answers `Superseded`.
+    /// The expected revision of the active release. A mismatch returns `Superseded`.
     pub seen: Revision,
 }
 
-/// Gives schedules plans by newer calendars and zone data. Answers how many took theirs.
+/// Updates schedules' plans after a change of calendars or time zone data. Returns the number of schedules updated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplanSchedules {
     pub items: Vec<Replan>,
-    /// The leader has seen that every schedule follows the changes up to this one.
+    /// The revision up to which the leader has confirmed that all schedules are replanned.
     pub through: Revision,
 }
 
-/// The new plan of one schedule; passed over unless `seen` and `revision` still hold.
+/// The new plan of one schedule. It is ignored unless the schedule still matches `seen` and `revision`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replan {
     pub tenant: TenantNo,
     pub id: ScheduleId,
     pub seen: Seen,
-    /// A pause or a resume changes only this.
+    /// The schedule's expected revision. It detects a pause or resume, which `seen` does not.
     pub revision: Revision,
-    /// The new one.
+    /// The revision of the calendars and time zone data used for the new plan.
     pub basis: Revision,
-    /// What the former basis leaves to decide; at most [`STEPS_MAX`].
+    /// The runs and skips that are still outstanding under the previous basis; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
     /// `None`: only the basis changes.
     pub plan: Option<Plan>,
