@@ -1,6 +1,4 @@
-//! Starts the parts of a node in order, and stops them in order.
-//!
-//! Callers: `node::run`.
+//! Starts and stops the components of a node in the right order.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -47,10 +45,10 @@ use punctual_store::log::remembered::Remembered;
 use punctual_store::log::witness::WAY_BACK;
 use punctual_store::{StateStore, Watched, WriteBack};
 
-/// How long a planned stop waits for another node to take the lead.
+/// How long a graceful shutdown waits for another node to become leader.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
-/// Runs the node until it is told to stop. Its store keeps at most `open_files` open.
+/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open.
 pub(super) async fn serve(
     config: ServeConfig,
     data: &DataDir,
@@ -159,7 +157,7 @@ fn start_upkeep(
     .map(AbortOnDrop::from)
 }
 
-/// Waits for the signal to stop; then takes nothing more and hands over the lead.
+/// Waits for a signal to stop, then stops accepting work and transfers leadership.
 async fn wind_down(
     mut signals: Signals,
     calls: Option<Shutdown>,
@@ -221,7 +219,7 @@ fn open_state(
     let store = RocksStore::open(data.path(), &memory)?;
     let unreadable = Arc::new(Unreadable::default());
     let met = Arc::clone(&unreadable);
-    // Small, because apply waits while a full buffer is written.
+    // Keep the buffer small, because the state machine waits while a full buffer is written.
     let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
     let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
     let store = WriteBack::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
@@ -233,12 +231,12 @@ fn open_state(
 fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn KeptClock> {
     match config.clock {
         ClockMode::System => Arc::new(BootClock::new(data.path())),
-        // It begins anew with each process, and never leaps.
+        // A manual clock restarts with each process and never jumps, so no trusted time is saved.
         ClockMode::Manual => Arc::new(NothingKept),
     }
 }
 
-/// Raft and what must live as long as it.
+/// The Raft node, and the background tasks that must live as long as it does.
 struct Raft {
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
@@ -283,7 +281,7 @@ async fn start_raft(
         true => introduce(&transport, id, &members),
         false => Box::pin(std::future::ready(())),
     };
-    // Inside Raft's own runtime, so that all of its tasks run there.
+    // Start Raft inside its own runtime, so that all of its tasks run there.
     let starting = handle.spawn(async move {
         let (node, handler) = TokioNode::start(parts).await?;
         introduced.await;
@@ -314,7 +312,7 @@ async fn start_raft(
     })
 }
 
-/// Restarts the log where the state ends, if no other node counts on what it held.
+/// Resets the log to continue after the last applied entry. Fails if other voters could rely on the lost entries.
 fn accept_loss(config: &ServeConfig, data: &DataDir, state: &Applied) -> Result<(), NodeError> {
     match other_voters(state, config.node_id)? {
         0 => Ok(RocksLog::accept_loss(data.path(), state.position)?),
@@ -329,7 +327,7 @@ fn listen_for_peers(address: SocketAddr, parts: ListenParts) -> Result<AbortOnDr
     Ok(listen(socket, parts).into())
 }
 
-/// Says where it serves; and, for a node that belongs to no cluster yet, how it is added.
+/// Logs the node's URL. For a node that waits to join a cluster, also logs how to add it.
 fn announce(config: &ServeConfig, is_alone: bool) {
     let url = config.own_api_url();
     tracing::info!(
@@ -365,7 +363,8 @@ fn announce_joining(config: &ServeConfig) {
     );
 }
 
-/// Forwarded requests arrive as soon as Raft runs, and the API starts a moment later.
+/// A handler for forwarded requests that is set later. They can arrive as soon as Raft runs, before the API has
+/// started.
 #[derive(Default)]
 struct LateForwards(OnceLock<Forwarded>);
 

@@ -1,6 +1,4 @@
-//! What this node shows to clients and to other nodes.
-//!
-//! Callers: `node`, at a start and when a configuration is checked.
+//! Loads the TLS certificates that this node presents to clients and to other nodes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +8,7 @@ use punctual_base::time::Timestamp;
 use punctual_config::{Problem, ServeConfig, TlsConfig};
 use punctual_http::tls::{CertificateFiles, Tls};
 
-/// `None`: that port speaks no TLS.
+/// The TLS certificates of the API port and the peer port. `None` means that the port does not use TLS.
 pub(super) struct Certificates {
     pub(super) clients: Option<Arc<Tls>>,
     pub(super) peers: Option<Arc<Tls>>,
@@ -29,13 +27,13 @@ impl Certificates {
         self.clients.iter().chain(&self.peers).cloned().collect()
     }
 
-    /// Tells when the first certificate expires, also after certificates were reloaded.
+    /// Returns a function that gives the earliest expiry of the current certificates, including reloaded ones.
     pub(super) fn expiry(&self) -> Box<dyn Fn() -> Option<Timestamp> + Send + Sync> {
         let all = self.all();
         Box::new(move || all.iter().filter_map(|tls| tls.ends_at()).min())
     }
 
-    /// Takes new files for as long as the answer is kept.
+    /// Starts tasks that reload the certificates when their files change. Dropping the handles stops the tasks.
     pub(super) fn follow(&self, rt: &Arc<dyn Runtime>) -> Vec<AbortOnDrop> {
         let follow = |tls: Arc<Tls>| rt.spawn("certificate", Box::pin(tls.follow(Arc::clone(rt))));
         self.all()

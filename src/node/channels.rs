@@ -1,10 +1,10 @@
-//! Delivers notifications to channels.
+//! Delivers notifications to channels. Each delivery is an execution of kind [`punctual_model::channel::KIND`], which
+//! the node's built-in HTTP worker claims.
 //!
-//! Callers: `http_calls`, whose worker claims the executions of kind [`punctual_model::channel::KIND`]. Reading order:
-//! `message` (what is said), `presets` and `webhook` (the HTTP request), `email`. Invariants:
-//! 1. The channel and the job's log are read at each attempt, from a state at least as new as the lease.
-//! 2. Every connection passes the address guard of HTTP jobs, and secrets come from the same place.
-//! 3. An error repeats no secret, key, password or URL path, because viewers see it in `status`.
+//! Invariants:
+//! 1. Each attempt reads the channel and the job's log from a state that is at least as new as the lease.
+//! 2. Connections use the same address checks and the same secrets as HTTP jobs.
+//! 3. Errors never contain a secret, key, password or URL path, because viewers can read them in `status`.
 
 mod email;
 mod message;
@@ -31,24 +31,24 @@ use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning}
 const TIMEOUT: Millis = Millis::secs(15);
 /// Log lines in a message, unless the channel sets a number.
 const LOG_LINES: u32 = 10;
-/// How often, and for how long each time, a delivery waits for this node's state to reach its lease.
+/// Number of checks, and the pause between them, while a delivery waits for this node to apply its lease's log entry.
 const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
-/// Shorter texts would match ordinary words of an error.
+/// Minimum length of a string that is redacted from errors. Shorter strings would match ordinary words.
 const CONCEALED_MIN: usize = 6;
 
-/// Delivers to channels for one node.
+/// Sends notifications from this node.
 pub(crate) struct Sender {
-    /// Weak, because the API holds the worker that holds this.
+    /// A weak reference avoids a cycle: the API owns the worker, which owns this sender.
     pub(crate) api: Weak<Api>,
-    /// Where people reach the console, without a final slash.
+    /// The console's public URL, without a trailing slash.
     pub(crate) console_url: String,
 }
 
-/// What the replicated state holds for one delivery.
+/// The data that one delivery reads from the replicated state.
 struct Stored {
     channel: Channel,
     log: String,
-    /// What the channel was last sent about the same source.
+    /// The events that this channel was last notified of for the same source, such as a schedule.
     memory: Option<Memory>,
     cluster_id: u64,
 }
@@ -103,7 +103,7 @@ impl Sender {
                 if message.tone != Tone::Test || !matches!(first, Outcome::Success { .. }) {
                     return Ok(first);
                 }
-                // A test leaves no open incident behind.
+                // Resolve the test incident immediately, so that it does not stay open.
                 let resolved = Message {
                     tone: Tone::Good,
                     ..message
@@ -119,7 +119,7 @@ impl Sender {
         Ok(send(delivery, work, call).await)
     }
 
-    /// A follower may get a lease before it has applied the entries that led to it.
+    /// Waits until this node has applied the log up to the lease. A follower can receive a lease before that.
     async fn catch_up(api: &Api, token: u64) -> Result<(), Outcome> {
         let (tries, pause) = CATCH_UP;
         for _ in 0..tries {
@@ -148,13 +148,14 @@ impl Sender {
         let lines = width::to_usize(channel.log_lines.unwrap_or(LOG_LINES).into());
         let job = notification.event.execution_id.as_deref();
         let job = job.and_then(|id| ExecutionId::new(id).ok());
-        // Anybody who may submit jobs could otherwise have any log of the tenant sent out.
+        // Include a log only in notifications that Punctual created. Otherwise, anybody who may submit jobs could leak
+        // any of the tenant's logs.
         let job =
             job.filter(|_| lines > 0 && matches!(lease.cause, Cause::Notification | Cause::Replay));
         let log = job.map(|id| reader.log_tail(row.tenant, &id, None, lines));
         Ok(Stored {
             channel,
-            // A message without its log is better than none.
+            // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),
             memory: row.sources.get(&notification.source).cloned(),
             cluster_id: reader.cluster.id,
@@ -189,12 +190,13 @@ fn invalid(why: String) -> Outcome {
     Outcome::fail_for_good("Channel", why)
 }
 
-/// An operator can add the secret before the next attempt.
+/// A missing secret is a retryable failure, because an operator can add it before the next attempt.
 fn no_secret(why: String) -> Outcome {
     Outcome::fail("Secret", why)
 }
 
-/// Fills in the secrets that the request builder of HTTP jobs does not, and conceals what was written out.
+/// Resolves the secret references that the request builder of HTTP jobs does not handle. Also registers the channel's
+/// credentials for redaction from errors.
 fn with_secrets(delivery: &mut Delivery<'_>, mut channel: Channel) -> Result<Channel, String> {
     let url = channel
         .url
@@ -242,7 +244,7 @@ fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
     outcome
 }
 
-/// Why this node could not deliver to a channel. Nothing is sent and no name is resolved.
+/// Returns warnings if this node could not deliver to the channel. It sends nothing and makes no DNS lookup.
 pub(crate) fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
     let warning = |code: &str, why: &str| Warning {
         code: code.to_owned(),

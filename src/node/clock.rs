@@ -1,7 +1,5 @@
-//! The manual clock of `serve --dev --clock manual`.
-//!
-//! Purpose: people test a month-end run in a second. Wall and monotonic time move together, only when told, so the
-//! leader sees an ordinary passing of time and not a jump. Callers: `node`; the API moves it.
+//! Implements the manual clock of `serve --dev --clock manual`, which lets users test a month-end run in a second. Wall
+//! time and monotonic time advance together, and only through the API, so the leader never sees a clock jump.
 
 use std::sync::Arc;
 
@@ -19,8 +17,8 @@ use punctual_state::replica::Replica;
 use punctual_store::log::identity::Identity;
 use punctual_store::log::{LogBody, LogStore};
 
-/// The clock that `config` names. A manual one stands where it stood, before anybody has looked at it: the leader would take a
-/// later move for time that has passed, on top of what the log tells it.
+/// Creates the configured clock. A manual clock starts at the time at which it last stopped. Setting it later would
+/// make the leader count the difference as elapsed time, in addition to the time in the log.
 pub(super) fn clock_of(
     config: &ServeConfig,
     data: &DataDir,
@@ -59,9 +57,8 @@ struct ManualClock {
 }
 
 impl ManualClock {
-    /// Standing still at `start`.
     fn new(start: Timestamp) -> Self {
-        // Not zero: a monotonic clock of zero would look like a machine that has just started.
+        // Start monotonic time above zero, which would look like a machine that has just booted.
         Self {
             now: Mutex::new((start, Millis::days(1))),
         }

@@ -1,7 +1,6 @@
-//! The data directory, held by one process.
+//! Locks the data directory, because two processes would corrupt it. The lock is released however the process ends.
 //!
-//! Purpose: two processes on one directory would corrupt it; the lock dies with its process, however that ends.
-//! Callers: `node` at start. The lock file is `<data_dir>/LOCK`; its content (a process id) is for people only.
+//! The lock file is `<data_dir>/LOCK`. The process id in it is only informational.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-/// There while a restore is under way: what lies beside it is not whole.
+/// Name of the marker file that exists while a restore is in progress and the data is incomplete.
 const RESTORING: &str = "restoring";
 
 /// A locked data directory; unlocked when dropped.
@@ -21,28 +20,27 @@ pub struct DataDir {
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// It cannot be made or opened.
+    /// The directory cannot be created or opened.
     #[error("data directory {path}: {source}; check that it exists and belongs to this user")]
     Unusable {
         path: PathBuf,
-        /// The system's word.
         source: std::io::Error,
     },
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error(
         "data directory {path} is in use by another process (pid {holder}); stop it first, or use another --data-dir"
     )]
     InUse {
         path: PathBuf,
-        /// Who, as far as its lock file says.
+        /// The process id in the lock file.
         holder: String,
     },
-    /// A restore did not come to its end.
+    /// A restore was interrupted.
     #[error(
         "data directory {0}: a restore was interrupted, so the data is incomplete; empty the directory and restore again"
     )]
     HalfRestored(PathBuf),
-    /// A restore is for an empty directory.
+    /// A restore needs an empty directory.
     #[error(
         "data directory {0} is not empty, and a restore never overwrites data; move its contents away, or use another --data-dir"
     )]
@@ -62,7 +60,7 @@ impl DataDir {
         }
     }
 
-    /// Locks an empty directory for a restore. Nobody else gets it before [`Self::restored`].
+    /// Locks an empty directory for a restore. No node can start in it until [`Self::restored`] is called.
     ///
     /// # Errors
     /// [`DataDirError`].
@@ -78,7 +76,7 @@ impl DataDir {
         }
         for entry in fs::read_dir(path).map_err(unusable)? {
             let name = entry.map_err(unusable)?.file_name();
-            // What a file system of its own begins with.
+            // A newly formatted file system already contains `lost+found`.
             if name != "LOCK" && name != "lost+found" {
                 return Err(DataDirError::NotEmpty(path.to_owned()));
             }
@@ -89,7 +87,7 @@ impl DataDir {
         Ok(data)
     }
 
-    /// Everything is there and synced: from now on a node may start here.
+    /// Marks the restore as complete, so that a node may start here. All data must already be synced.
     ///
     /// # Errors
     /// [`DataDirError::Unusable`].
@@ -140,7 +138,6 @@ impl DataDir {
         })
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

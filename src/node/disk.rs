@@ -1,8 +1,7 @@
-//! Fits a node to the size of its disk, and watches the free space.
+//! Adapts a node's settings to the size of its disk, and monitors the free space.
 //!
-//! Callers: `node::run` and `node::assemble`.
-//! Invariant: the default reserve holds what flushes and a compaction may write after the last submission was accepted. On a small
-//! disk the buffers, table files and the kept Raft log shrink until it does.
+//! Invariant: the default disk reserve covers everything that flushes and a compaction may write after the last
+//! accepted submission. On a small disk, the buffers, table files and retained Raft log are reduced to achieve this.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,12 +18,12 @@ use punctual_rocks::RocksMemory;
 
 /// Size of table files on the smallest disks.
 const FILE_BYTES_MIN: u64 = 2 << 20;
-/// What the Raft log may write at once, in files: two preallocated write-ahead logs, two flushes, and one for rounding up.
+/// Number of files that the Raft log may write at once: two preallocated write-ahead logs, two flushes, and one spare.
 const LOG_FILES: u64 = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often a warning is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(300);
-/// How often a node that is short of space replaces its snapshot although the free space does not shrink.
+/// How often a node that is low on space replaces its snapshot, even if the free space has not decreased.
 const RELEASE_EVERY: Duration = Duration::from_secs(15);
 
 /// Size of the disk of `path`. Some network file systems report none.
@@ -33,7 +32,7 @@ fn size_of_disk(path: &Path) -> Option<u64> {
     Some(disk.blocks().saturating_mul(disk.fragment_size())).filter(|size| *size > 0)
 }
 
-/// Size of the table files of state and log on the disk of `path`.
+/// Returns the size of RocksDB table files, for both state and log, that suits the disk containing `path`.
 pub(super) fn file_bytes(path: &Path) -> usize {
     width::to_usize(file_bytes_on(size_of_disk(path).unwrap_or(u64::MAX)))
 }
@@ -69,8 +68,8 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
             *value = default.min(most.max(FILE_BYTES_MIN));
         }
     }
-    // A small disk keeps half, more than its own files need: a finished execution's payload is copied into history before a
-    // compaction frees the first copy.
+    // On a small disk, reserve half of the space, which is more than its smaller table files need. A finished
+    // execution's payload is copied into history before a compaction frees the first copy.
     let buffer = store.write_buffer_bytes;
     let full_size = burst(
         width::to_u64(RocksMemory::FILE_BYTES),
@@ -79,12 +78,12 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
     config.disk_reserve.get_or_insert(full_size.min(disk / 2));
 }
 
-/// What one compaction, two flushes of the state and the Raft log may write at the same time.
+/// Returns how many bytes one compaction, two state flushes and the Raft log may write at the same time.
 fn burst(file: u64, write_buffer: u64) -> u64 {
     (width::to_u64(RocksMemory::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
 }
 
-/// Logs when free space runs low, and then frees what the node itself can. Runs until dropped.
+/// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
 pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
     let step = 2 * width::to_u64(file_bytes(&path));
     let (mut logged, mut logged_at) = (Space::Enough, Instant::now());
@@ -95,7 +94,8 @@ pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consen
             continue;
         };
         let space = Space::of(free, reserve);
-        // Getting worse is logged at once. Anything else waits, so that a disk at a threshold does not flood the log.
+        // Log a worse level immediately, but delay other messages, so that a disk near a threshold does not flood the
+        // log.
         let is_due = logged != Space::Enough && logged_at.elapsed() >= WARN_EVERY;
         if space > logged || is_due {
             match space.warning(free, reserve) {
@@ -106,7 +106,8 @@ pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consen
             }
             (logged, logged_at) = (space, Instant::now());
         }
-        // The kept snapshot holds on to table files that compactions have replaced, and the log is purged only up to it.
+        // A new snapshot frees space: the old one pins table files that compactions have replaced, and limits log
+        // purging.
         most_free = free.max(most_free);
         let has_shrunk = most_free - free >= step;
         if space != Space::Enough && (has_shrunk || released_at.elapsed() >= RELEASE_EVERY) {

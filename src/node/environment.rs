@@ -1,12 +1,10 @@
 //! Reads this process's environment variables, host name and cgroup memory limit.
-//!
-//! Callers: `cli`, which passes them to `config`, and `node::resources`.
 
 use std::path::Path;
 
 use punctual_config::Environment;
 
-/// The surroundings of this process.
+/// Reads the environment variables, host name and memory limit.
 #[must_use]
 pub fn environment() -> Environment {
     let variables = std::env::vars_os()

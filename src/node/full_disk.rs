@@ -1,7 +1,8 @@
-//! A node whose disk is full waits for room, and comes back by itself.
+//! Suspends a node whose disk is full, and resumes it automatically when there is free space. Its ports are closed
+//! meanwhile, so the other nodes take over.
 //!
-//! Callers: `node::run` and `node::stop`. Invariant: no failed write is tried again, because nobody knows what became of it. The
-//! process replaces itself instead, and recovers as after a crash. While it waits its ports are closed, so the others take over.
+//! Invariant: a failed write is never retried, because its effect is unknown. Instead, the process re-executes itself
+//! and recovers as after a crash.
 
 use std::fmt::Display;
 use std::os::unix::process::CommandExt;
@@ -15,25 +16,27 @@ use super::resources::free_bytes;
 use super::stop::own_command;
 use punctual_config::ServeConfig;
 
-/// Set for the program that takes this one's place.
+/// Environment variable that tells the re-executed process to wait for free space.
 const WAITS: &str = "_PUNCTUAL_WAITS_FOR_ROOM";
-/// Free bytes with which a start is tried.
+/// Minimum number of free bytes for trying to start again.
 const ROOM: u64 = 16 << 20;
-/// With more free bytes, either the disk has just been enlarged or something else has run out, such as inodes.
+/// If this many bytes are free after a failed write, either the disk was just enlarged or something else ran out, such
+/// as inodes.
 const AMPLE: u64 = 512 << 20;
-/// The value of [`WAITS`] after a failure with ample space.
+/// The value of [`WAIT_ENV_VAR`] if the write failed although there was ample free space.
 const HAD_ROOM: &str = "had-room";
-/// A second failure with ample space so soon after such a restart ends the node: waiting for room would hide its cause.
+/// If a write fails with ample free space again within this time of the restart, the node exits. Further restarts would
+/// hide the real cause.
 const SOON: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The data directory and the time of the start, for as long as this node is meant to run.
+/// The data directory and the node's start time. `None` if the node must not restart itself.
 static DIRECTORY: Mutex<Option<(PathBuf, Instant)>> = Mutex::new(None);
 
-/// Before the data directory is opened. Blocks while its disk is still full.
+/// After a restart because of a full disk, blocks until there is free space. Call it before opening the data directory.
 #[allow(clippy::disallowed_methods, reason = "no runtime exists yet")]
 pub(super) fn wait(config: &ServeConfig) {
-    // That consent holds for one start.
+    // `--accept-data-loss` applies to one start only, so the node must not restart itself with that flag.
     if config.accept_data_loss {
         return;
     }
@@ -45,12 +48,13 @@ pub(super) fn wait(config: &ServeConfig) {
     }
 }
 
-/// A node that was told to stop does not come back.
+/// Disables the automatic restart, because the node is shutting down.
 pub(super) fn give_up() {
     *DIRECTORY.lock() = None;
 }
 
-/// Does not return if `error` comes from a full disk. RocksDB and Raft hand on only the text of an error.
+/// Re-executes the process if `error` was caused by a full disk. It checks the error's text, because RocksDB and Raft
+/// pass on nothing else.
 pub(super) fn outlast(error: &dyn Display) {
     let Some((directory, started)) = DIRECTORY.lock().clone() else {
         return;
@@ -65,7 +69,7 @@ pub(super) fn outlast(error: &dyn Display) {
     }
 }
 
-/// The value of [`WAITS`] for the restart after a write found no space; `None`: the node stops.
+/// Returns the value of [`WAIT_ENV_VAR`] for the restart after a failed write, or `None` if the node must exit.
 const fn restart_as(free: u64, just_had_room: bool) -> Option<&'static str> {
     match (free < AMPLE, just_had_room) {
         (true, _) => Some("1"),

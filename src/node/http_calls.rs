@@ -1,13 +1,13 @@
-//! The HTTP calls that a node makes: a worker for them, inside the process.
+//! Runs the node's built-in worker for HTTP jobs, so that users need no worker of their own to request a URL on a
+//! schedule. It also delivers notifications to [`channels`].
 //!
-//! Purpose: calling a URL on a schedule needs no program of one's own. Callers: `node::assemble`.
 //! Invariants:
-//! 1. It is a worker like any other: leases, retries and limits hold for it as they are, and it claims from every queue
-//!    what only workers for calls get. It also delivers to [`channels`].
-//! 2. It speaks to the API of its own node without a connection and without a token: as [`Origin::Node`], which nobody
-//!    outside the process can be. On a node that does not lead, the API passes its calls on.
-//! 3. Without work it costs one waiting claim a node, and without a leader nothing.
-//! 4. Only the node's own stop ends it for good. After a drain, an error or a panic it starts again.
+//! 1. It is an ordinary worker, to which leases, retries and limits apply. It claims only these kinds of job, from all
+//!    queues.
+//! 2. It uses its node's API in-process and without a token, as [`Origin::Node`], which no external request can be. On
+//!    a follower, the API forwards its requests to the leader.
+//! 3. When idle, it costs one waiting claim per node. Without a leader, it sends no claims.
+//! 4. It stops permanently only when the node stops. After a drain, an error or a panic, it restarts.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -39,22 +39,22 @@ use punctual_wire::{
     Channel, Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,
 };
 
-/// What the client calls this node; nothing looks it up.
+/// Placeholder URL for the in-process client. It is never resolved.
 const ITSELF: &str = "http://this-node";
-/// How long calls under way may take to end when the node stops; then they are given back.
+/// How long running jobs may take to finish when the node stops. After that, their leases are released.
 const LAST_CALLS: Duration = Duration::from_secs(5);
-/// How long a worker that does nothing may take to sign off.
+/// How long an idle worker may take to sign off.
 const LAST_WORDS: Duration = Duration::from_millis(500);
-/// How often a claim is sent before the worker says that something is wrong: an election is nothing to talk about.
+/// Number of attempts at a claim before an error is reported, so that an ordinary election causes no warnings.
 const QUIET_TRIES: u32 = 10;
-/// Between two of them.
+/// Pause between two attempts at a claim.
 const PAUSE: Duration = Duration::from_millis(500);
-/// When to begin again after the leader refused a claim: another version may lead then.
+/// Delay before restarting after the leader rejected a claim. By then, the leader may run another version.
 const AGAIN: Duration = Duration::from_secs(30);
-/// When to begin again after a drain.
+/// Delay before restarting after a drain.
 const AFTER_DRAIN: Duration = Duration::from_millis(100);
 
-/// The worker of a node, until it is told to end.
+/// A handle to the node's built-in HTTP worker.
 pub(super) struct HttpCalls {
     shutdown: Shutdown,
     task: TaskHandle,
@@ -62,11 +62,11 @@ pub(super) struct HttpCalls {
     making: Arc<Making>,
 }
 
-/// Makes the calls.
+/// Executes HTTP jobs and notifications.
 struct Making {
     handler: HttpHandler,
     sender: Sender,
-    /// A place for each call under way.
+    /// Each running job holds one permit.
     places: Semaphore,
     is_running: AtomicBool,
 }
@@ -96,10 +96,10 @@ impl Making {
 }
 
 impl HttpCalls {
-    /// Starts it, if the node is to make calls.
+    /// Starts the worker, unless `http_calls.enabled` is false.
     ///
     /// # Errors
-    /// When the HTTP library cannot start.
+    /// If the HTTP client cannot be created.
     pub(super) fn start(
         config: &ServeConfig,
         api: &Arc<Api>,
@@ -149,14 +149,14 @@ impl HttpCalls {
         }))
     }
 
-    /// Tells it to take no more; what is under way goes on for a moment.
+    /// Returns a handle that drains the worker: it claims no more jobs, and running ones get a short time to finish.
     pub(super) fn shutdown(&self) -> Shutdown {
         self.shutdown.clone()
     }
 
-    /// Waits until the last call has ended and was reported.
+    /// Waits, for a limited time, until all running jobs have finished and been reported.
     pub(super) async fn ended(self) {
-        // Without a call there is only a word to say, perhaps without a leader to hear it.
+        // An idle worker only needs to sign off. Wait briefly, because there may be no leader.
         let free = width::to_u64(self.making.places.available_permits());
         let patience = match free < u64::from(self.slots) {
             true => 2 * LAST_CALLS,
@@ -166,7 +166,8 @@ impl HttpCalls {
     }
 }
 
-/// Where calls of a node may go. One in development is reached from its own machine only, and may call it.
+/// Builds the settings that restrict the destinations of HTTP jobs. A development node may contact private addresses,
+/// because only its own machine can reach it.
 fn places(config: &ServeConfig) -> http::Settings {
     let wanted = &config.http_calls;
     http::Settings {
@@ -215,7 +216,7 @@ async fn work(
     }
 }
 
-/// The calls of the worker. A claim waits until there is a leader, and is patient with one that begins.
+/// The worker's API client. Its claims wait until there is a leader, and are retried while a new leader starts.
 #[derive(Clone)]
 struct Calls {
     client: Client,
@@ -231,7 +232,6 @@ impl Calls {
         })
     }
 
-    /// Waits until somebody leads.
     async fn led(&self) {
         let mut status = self.consensus.status();
         while status.running && status.leader.is_none() {
@@ -247,7 +247,7 @@ impl LeaseCalls for Calls {
             let mut tries = 0;
             loop {
                 self.led().await;
-                // A claim that is sent again gets the leases of the first.
+                // Retrying is safe: a repeated claim returns the leases that the first one was granted.
                 let answer = LeaseCalls::claim(&self.client, claim.clone()).await;
                 tries += 1;
                 match answer {

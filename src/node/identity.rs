@@ -1,7 +1,9 @@
-//! Who this node is to the others: the number in its configuration, or one that it draws because that belongs to a lost disk.
+//! Determines this node's Raft id, and joins or founds its cluster. The id is the configured `node_id`, or a generated
+//! one if that `node_id` belongs to a lost data directory.
 //!
-//! Callers: `node::assemble`. Invariant: the id is on disk before Raft starts, and never changes once the log holds anything.
-//! A node with a drawn id founds nothing.
+//! Invariants:
+//! 1. The id is on disk before Raft starts, and never changes once the log has any content.
+//! 2. A node with a generated id never founds a cluster.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
@@ -24,7 +26,7 @@ pub(super) const fn is_drawn(config: &ServeConfig) -> bool {
     config.node_id != name_of(config.node_id)
 }
 
-/// Claims the data directory. Answers `config` with the node's id in the place of its `node_id`.
+/// Determines the node's Raft id and records it in the data directory. Returns `config` with that id as its `node_id`.
 pub(super) async fn identify(
     mut config: ServeConfig,
     data: &DataDir,
@@ -46,7 +48,7 @@ pub(super) async fn identify(
                 &members(&config),
             )
             .await;
-            // One witness is enough: a drawn id is never unsafe.
+            // One peer's report is enough, because using a generated id is always safe.
             if refusals
                 .lock()
                 .values()
@@ -72,8 +74,8 @@ pub(super) async fn identify(
     Ok(config)
 }
 
-/// An empty node that started while the others were down hears only later that its `node_id` belongs to a lost disk. It
-/// starts once more then, and [`identify`] draws an id.
+/// Makes an empty node restart if it learns later that its `node_id` belongs to a lost data directory. This happens if
+/// the other nodes were down when it started. After the restart, [`identify`] generates a new id.
 pub(super) fn or_begin_anew(
     mut own: Presence,
     config: &ServeConfig,
@@ -101,7 +103,8 @@ fn is_authenticated(own: &Presence) -> bool {
     own.secrets.are_set() || own.tls.is_some()
 }
 
-/// Starts the task that brings this node into its cluster and, while it leads, invites replacements for silent voters.
+/// Starts the task that joins this node to its cluster. On the leader, it also invites replacements for unresponsive
+/// voters.
 pub(super) fn enter(
     config: &ServeConfig,
     node: &Arc<TokioNode>,
@@ -128,7 +131,7 @@ pub(super) fn enter(
     rt.spawn("entrance", Box::pin(task)).into()
 }
 
-/// Founds a cluster with the nodes in `[[peers]]`, or asks them for a place: that of the lost voter, or a new one.
+/// Founds a cluster with the nodes in `[[peers]]`, or asks to join them as a new member or a lost voter's replacement.
 ///
 /// With `auto_join` it tries both, because an empty node cannot know whether the cluster exists.
 async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
@@ -149,8 +152,8 @@ async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
     futures::future::join(asking, founding).await;
 }
 
-/// A node without `[[peers]]` learns from the leader that a voter has its `node_id`. It restarts under a drawn id, and asks
-/// for that voter's place when the next invitation arrives.
+/// Joins a node without `[[peers]]` as the replacement of a voter with the same `node_id`. On the leader's first
+/// invitation, it restarts with a generated id. On the next, it asks to replace the voter.
 async fn enter_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     loop {
         let invitation = node.invitation().await;

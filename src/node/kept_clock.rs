@@ -1,7 +1,5 @@
-//! Trusted time over restarts of the process, in the data directory.
-//!
-//! Callers: `node` gives it to the leader. A system that does not name its starts keeps nothing, and every start of the
-//! process counts as one of the machine.
+//! Saves the trusted time in the data directory, so that a wrong clock is detected after the process restarts. On
+//! systems without a boot id nothing is saved, and every restart is treated as a reboot.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +7,7 @@ use punctual_base::time::Timestamp;
 use punctual_leader::clock::KeptClock;
 use punctual_store::log::trusted_time;
 
-/// A name that Linux draws whenever the machine starts.
+/// Path of the random id that Linux generates at each boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 pub(super) struct BootClock {
@@ -18,7 +16,6 @@ pub(super) struct BootClock {
 }
 
 impl BootClock {
-    /// In the data directory `directory`.
     pub(super) fn new(directory: &Path) -> Self {
         let boot = std::fs::read_to_string(BOOT_ID).ok();
         Self {

@@ -1,11 +1,10 @@
-//! One running node: everything put together, started, drained and stopped.
+//! Runs one node. [`run`] opens the data directory, starts Raft, the leader loop and the API, and stops them in order.
 //!
-//! Purpose: [`run`] opens the data directory, starts Raft, the leader loop and the API, and ends them in order.
-//! Callers: `cli::serve`. Invariants:
-//! 1. Raft and apply run on a thread of their own, so that API work never delays a heartbeat.
-//! 2. A fault on the Raft path, a state that cannot be read while others have it, or a panic anywhere, ends the process: a
-//!    supervisor starts it again, and recovery is the ordinary start.
-//! 3. Stop order: not ready → leadership handed over → connections drained → Raft stopped → state flushed.
+//! Invariants:
+//! 1. Raft and the state machine have their own thread, so that API work never delays a heartbeat.
+//! 2. The process exits on any panic, on a fault in Raft, or if it cannot read state that other nodes have. A
+//!    supervisor restarts it, and recovery is an ordinary start.
+//! 3. Shutdown order: report not ready, transfer leadership, drain connections, stop Raft, flush the state.
 
 #![cfg_attr(
     test,
@@ -60,7 +59,7 @@ pub enum NodeError {
     /// The data directory is another node's.
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    /// The configuration asks for something impossible here.
+    /// The configuration cannot be used on this node.
     #[error("{0}")]
     Config(String),
     /// An address cannot be listened on.
@@ -69,33 +68,31 @@ pub enum NodeError {
     )]
     Listen {
         address: std::net::SocketAddr,
-        /// The system's word.
         source: std::io::Error,
     },
-    /// Storage or Raft.
+    /// A fault in storage or Raft.
     #[error("{0}")]
     Fault(#[from] Fault),
-    /// The operating system refused threads or signals.
+    /// A system call failed, such as starting threads or installing signal handlers.
     #[error("the operating system refused {what}: {source}")]
     System {
         what: &'static str,
-        /// Its word.
         source: std::io::Error,
     },
 }
 
-/// Tells the operator of this node something that no log may hold.
+/// Callback that shows the operator a secret that must not be logged, such as the first admin token.
 pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 
 /// Starts a task that a higher layer runs beside the API for as long as the node serves.
 pub type Background =
     fn(std::sync::Arc<punctual_api::Api>, &ServeConfig) -> futures::future::BoxFuture<'static, ()>;
 
-/// Runs a node until it is told to stop (SIGTERM, SIGINT). Blocks; owns its runtimes. `tell` gets the first admin token, if
-/// this node makes it.
+/// Runs a node until SIGTERM or SIGINT. It blocks, and creates its own runtimes. `tell` receives the first admin token,
+/// if this node generates it.
 ///
 /// # Errors
-/// [`NodeError`] when it cannot start.
+/// [`NodeError`] if the node cannot start.
 pub fn run(config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
@@ -113,9 +110,9 @@ fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(
     disk::fit(&mut config, data.path());
     punctual_store::log::diverged::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    // An entry passes through half a dozen tasks, one after the other: a second thread would be woken at each step.
+    // Use one thread: each entry passes through about six tasks in sequence, and every step would wake a second thread.
     let raft_threads = runtime("raft", 1)?;
-    // A core is left to Raft and the log: one more thread here would mostly wake up to steal.
+    // Leave one core for Raft and the log. Another API thread would mostly wake up just to steal tasks.
     let api_threads = runtime("api", (threads - 1).clamp(1, 8))?;
     if !config.dev {
         api_threads.block_on(time_service::wait(
@@ -130,7 +127,7 @@ fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(
         (files.store, first, background),
         raft_handle,
     ));
-    // Blocking work (a flush, a checkpoint) may still hold a thread; what it protects is durable already.
+    // A flush or checkpoint may still occupy a thread. It can be abandoned, because its data is already durable.
     let patience = std::time::Duration::from_secs(2);
     api_threads.shutdown_timeout(patience);
     raft_threads.shutdown_timeout(patience);
@@ -143,7 +140,7 @@ fn first_token(config: &ServeConfig, tell: Tell) -> Result<FirstToken, NodeError
     Ok(FirstToken { given, tell })
 }
 
-/// The first admin token, if a file holds it.
+/// Reads the first admin token from `admin_token_file`, if that is set.
 fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
     let Some(path) = &config.admin_token_file else {
         return Ok(None);
@@ -159,7 +156,7 @@ fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
     }
 }
 
-/// What is wrong with the files that a configuration names: [`run`] would not start with them.
+/// Checks the files that a configuration refers to, and returns the problems that would stop [`run`] from starting.
 #[must_use]
 pub fn wrong_files(config: &ServeConfig) -> Vec<Problem> {
     let token = given_token(config).err();
@@ -170,7 +167,7 @@ pub fn wrong_files(config: &ServeConfig) -> Vec<Problem> {
     token.into_iter().chain(shown).chain(issuers).collect()
 }
 
-/// Says which certificates of a configuration run out soon.
+/// Returns a warning for each configured certificate that expires soon.
 #[must_use]
 pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String> {
     let all = Certificates::open(config).map_or(Vec::new(), |opened| opened.all());

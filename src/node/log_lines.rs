@@ -1,9 +1,9 @@
-//! A bound on lines of the log.
+//! Limits the rate of log lines, so that a dead peer or a persistent unauthorised client cannot fill the disk.
 //!
-//! Callers: `node::logging`. A dead node or a stranger that knocks all day is worth a few lines, not a full disk.
 //! Invariants:
-//! 1. One place in the source writes at most [`LINES`] lines in [`WINDOW`]; its next line says how many were left out.
-//! 2. Levels below "info" are for people who look for something: all of theirs are written.
+//! 1. Each call site writes at most [`LINES`] lines per [`WINDOW`]. The number of suppressed lines is reported before
+//!    its next line.
+//! 2. Debug and trace lines are never suppressed.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -19,7 +19,7 @@ use punctual_config::LogFormat;
 const LINES: u32 = 5;
 const WINDOW: Millis = Millis::secs(60);
 
-/// What a place has written of late.
+/// Counts the log lines of one call site in the current time window.
 #[derive(Clone, Copy, Default)]
 struct Place {
     since: Millis,
@@ -28,7 +28,7 @@ struct Place {
 }
 
 impl Place {
-    /// Whether one more line may be written now, and how many were left out before it.
+    /// Returns `None` if the line must be suppressed. Otherwise returns the number of lines suppressed before it.
     fn take(&mut self, now: Millis) -> Option<u64> {
         if self.written > 0 && now.0.saturating_sub(self.since.0) < WINDOW.0 {
             if self.written >= LINES {
@@ -48,11 +48,11 @@ impl Place {
     }
 }
 
-/// Standard error with the bound.
+/// Writes log lines to standard error, with a rate limit for each call site.
 pub(super) struct LogLines {
     clock: Arc<dyn Clock>,
     format: LogFormat,
-    /// By file and line: there are only so many in the program.
+    /// Counters by source file and line. The number of call sites limits the map's size.
     places: Mutex<BTreeMap<(String, u32), Place>>,
 }
 
@@ -95,18 +95,18 @@ impl<'a> MakeWriter<'a> for LogLines {
             return Line::LeftOut;
         };
         let note = self.note(left_out);
-        // A log that cannot be written has nobody to tell.
+        // A failure to write the log cannot be reported anywhere.
         let _unheard = io::stderr().write_all(note.as_bytes());
         Line::Written
     }
 }
 
-/// Where one line goes.
+/// The destination of one log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// To standard error.
+    /// The line goes to standard error.
     Written,
-    /// Nowhere.
+    /// The line is discarded.
     LeftOut,
 }
 
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn a_place_that_repeats_itself_is_cut_short_and_says_so() {
         let (mut place, mut written) = (Place::default(), Vec::new());
-        // Eighteen lines a second for two minutes, as one dead node was worth once.
+        // Simulate a dead peer: 18 lines per second for two minutes.
         for tick in 0..18 * 120 {
             let now = Millis(7 + tick * 1_000 / 18);
             written.extend(place.take(now));

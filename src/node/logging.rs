@@ -1,6 +1,5 @@
-//! Logging to standard error.
-//!
-//! Callers: `node` at start. Lines never carry payloads, results, keys or secrets, and have a bound (`log_lines`).
+//! Sets up logging to standard error. Log lines are rate-limited (`log_rate_limit`), and never contain payloads,
+//! results, keys or secrets.
 
 use std::sync::Arc;
 
@@ -17,10 +16,10 @@ use punctual_config::{LogConfig, LogFormat};
 /// Installs the process's logger. A second call changes nothing.
 ///
 /// # Errors
-/// Directives that cannot be read, in words.
+/// A message if the log level cannot be parsed.
 pub(super) fn install(config: &LogConfig) -> Result<(), String> {
-    // The Raft library tells every step at "info", and at "warn" each of some twenty calls a second that a dead node does
-    // not answer (`punctual_raft` says that in one line a minute). Whoever wants that names it.
+    // Silence openraft unless the log level names it. It logs every step at "info", and about 20 warnings per second
+    // for a dead node, which `punctual_raft` reports once a minute.
     let quiet = if config.level.contains("openraft") {
         ""
     } else {
@@ -39,7 +38,7 @@ pub(super) fn install(config: &LogConfig) -> Result<(), String> {
         LogFormat::Json => lines.json().boxed(),
     };
     let installed = registry().with(lines.with_filter(filter)).try_init();
-    // Already installed: somebody embeds us, and their logger is the one that counts.
+    // If a program that embeds Punctual has already installed a logger, keep that one.
     let _already = installed;
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! SIGHUP: reloads the certificates and the peer secret file.
+//! Reloads the certificates and the peer secret file on SIGHUP. If a file is unusable, that is logged and the previous
+//! content stays in use.
 //!
-//! Callers: `node`. A file that cannot be used is logged, and the previous content stays in use. The secrets of HTTP jobs
-//! need no reload, because they are read for each request. The configuration file is read only at the start.
+//! The secrets of HTTP jobs need no reload, because they are read for each request. The configuration file is read only
+//! at startup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(super) fn defer_hangup() -> Result<(), NodeError> {
     blocked.map_err(|errno| no_signals(errno.into()))
 }
 
-/// Reloads on each SIGHUP for as long as the result is kept.
+/// Starts a task that reloads on each SIGHUP. Dropping the handle stops the task.
 pub(super) fn on_hangup(
     config: &ServeConfig,
     certificates: &Certificates,

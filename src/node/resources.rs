@@ -1,9 +1,7 @@
-//! Bounds of the configuration against what the system gives this process.
+//! Checks the configured limits against the open files and memory that the operating system allows. Otherwise,
+//! connections could use up the file descriptors that the store needs, and crash the node.
 //!
-//! Purpose: a bound above the resource under it bounds nothing: connections would take the files that the store needs, and
-//! end the node.
-//! Callers: `node::run`, before anything is opened.
-//! Invariant: log, store, peers and connections at their bounds fit together into the limit on open files.
+//! Invariant: the log, store, peer connections and API connections together never exceed the limit on open files.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,31 +17,31 @@ use punctual_raft::net::CONNECTIONS_MAX as PEER_CONNECTIONS_MAX;
 use punctual_rocks::RocksMemory;
 use punctual_rocks::log::RocksLog;
 
-/// Standard streams, listeners, runtimes, locks, and the files beside the tables of log and store.
+/// File descriptors reserved for standard streams, listeners, runtimes, locks and RocksDB's files other than tables.
 const OWN: u64 = 64;
-/// Connections from other nodes, and four to each of eight.
+/// File descriptors reserved for incoming peer connections, plus four outgoing connections to each of eight peers.
 const PEERS: u64 = PEER_CONNECTIONS_MAX as u64 + 32;
-/// With fewer files the store would open one for nearly every read.
+/// Minimum number of open files for the store. With fewer, it would reopen a file for nearly every read.
 const STORE_MIN: u16 = 40;
-/// As the least value of `bounds.connections_max`.
+/// The lowest allowed value of `bounds.connections_max`.
 const CONNECTIONS_MIN: u32 = 16;
-/// What to do about a low limit.
+/// Advice for the operator when the limit on open files is too low.
 const RAISE: &str = "raise the limit (`ulimit -n`; LimitNOFILE= in a systemd unit)";
 
-/// How the files that this process may open are shared out.
+/// The division of the process's limit on open files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OpenFiles {
-    /// For one instance of the state's store. There are two while a snapshot is installed.
+    /// Maximum open files of one state store. There are two stores while a snapshot is installed.
     pub(super) store: u16,
-    /// For connections to the API.
+    /// Maximum number of API connections.
     pub(super) connections: u32,
 }
 
-/// Raises the soft limit on open files to the hard one and shares it out. Says so when `bounds.connections_max` does not
-/// fit.
+/// Raises the soft limit on open files to the hard limit, and divides it between the store and connections. Logs if
+/// `bounds.connections_max` must be lowered.
 ///
 /// # Errors
-/// [`NodeError::Config`] when not even the least fits.
+/// [`NodeError::Config`] if the limit is below the minimum that a node needs.
 pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFiles, NodeError> {
     let limit = raised_limit().map_err(|errno| NodeError::System {
         what: "to report the limit on open files",
@@ -68,14 +66,14 @@ pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFiles, NodeError> {
 
 fn raised_limit() -> nix::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    // Refused in some sandboxes: then the soft limit is what there is.
+    // Some sandboxes forbid raising the limit; use the soft limit there.
     match soft < hard && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok() {
         true => Ok(hard),
         false => Ok(soft),
     }
 }
 
-/// What is needed whatever the configuration says, without store and connections.
+/// Returns the number of file descriptors needed for everything except the store and API connections.
 fn fixed(peers: bool) -> u64 {
     OWN + u64::from(RocksLog::OPEN_FILES) + if peers { PEERS } else { 0 }
 }
@@ -84,13 +82,13 @@ fn least(peers: bool) -> u64 {
     fixed(peers) + 2 * u64::from(STORE_MIN) + u64::from(CONNECTIONS_MIN)
 }
 
-/// `None` when `limit` is below the least.
+/// Divides `limit` between the store and connections. Returns `None` if it is too low for a node.
 fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFiles> {
     if limit < least(peers) {
         return None;
     }
     let rest = limit.saturating_sub(fixed(peers));
-    // Two instances may take half.
+    // Each store gets a quarter, because two are open while a snapshot is installed.
     let store = u16::try_from(rest / 4).unwrap_or(u16::MAX);
     let store = store.clamp(STORE_MIN, RocksMemory::OPEN_FILES);
     let left = rest.saturating_sub(2 * u64::from(store));
@@ -104,7 +102,7 @@ pub(super) fn free_bytes(path: &Path) -> Option<u64> {
     Some(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
-/// [`free_bytes`] for every call that adds work: the system is asked a hundred times a second at most.
+/// Returns a version of [`free_bytes`] that caches its result for 10 ms, because every request that adds work calls it.
 pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
     let last = Mutex::new((Instant::now(), free_bytes(&path)));
     move || {
@@ -116,7 +114,7 @@ pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
     }
 }
 
-/// Warns when the store may take more memory than the machine has: the system would end the node once the cache is full.
+/// Warns if the store may use more memory than is available, because the node would be killed once the cache fills.
 pub(super) fn check_memory(config: &ServeConfig) {
     let Ok(system) = nix::sys::sysinfo::sysinfo() else {
         return;

@@ -1,6 +1,4 @@
-//! What the configuration means for each part of a node.
-//!
-//! Callers: `node::assemble`.
+//! Derives the settings of each component of a node from the configuration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +13,13 @@ use punctual_leader::LeaderSettings;
 use punctual_leader::clock::ClockBounds;
 use punctual_raft::{NodeAddress, RaftSettings};
 
-/// Where the others reach this node.
+/// Returns the addresses at which other nodes reach this node.
 #[must_use]
 pub fn own_address(config: &ServeConfig) -> NodeAddress {
     members(config).remove(&config.node_id).unwrap_or_default()
 }
 
-/// The founding members: all that the file names, or this node alone.
+/// Returns the cluster's initial members: the nodes in `[[peers]]`, or only this node if there are none.
 pub(super) fn members(config: &ServeConfig) -> BTreeMap<u64, NodeAddress> {
     if config.peers.is_empty() {
         let peer = config
@@ -92,7 +90,7 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
     }
 }
 
-/// Names under which the API is reached.
+/// Returns the host names that the API accepts.
 fn hosts(config: &ServeConfig) -> Vec<String> {
     let url = config.own_api_url();
     let host = url.split_once("://").map_or("", |(_, host)| host);

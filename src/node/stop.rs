@@ -1,7 +1,5 @@
-//! How a node ends.
-//!
-//! Callers: `node`. A panic anywhere ends the process, because tokio would only end the task and leave a node that
-//! looks alive.
+//! Ends the process after a fault, a panic or a rejection by the cluster, and listens for termination signals. Any
+//! panic ends the process, because tokio would end only the task and leave a broken node that looks alive.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -19,7 +17,7 @@ use punctual_store::log::diverged;
 /// Exit status after a fault or a panic.
 const FAULT_STATUS: i32 = 70;
 
-/// From now on a panic prints itself and ends the process.
+/// Installs a panic hook that prints the panic and exits the process.
 pub(super) fn end_process_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -28,7 +26,7 @@ pub(super) fn end_process_on_panic() {
     }));
 }
 
-/// What started this process, for a start in its place.
+/// Returns the command that started this process, so that the process can re-execute itself.
 pub(super) fn own_command() -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_default());
     command.args(std::env::args_os().skip(1));
@@ -39,7 +37,7 @@ pub(super) fn own_command() -> Command {
 pub(super) fn end_process(fault: &Fault) -> ! {
     super::full_disk::outlast(fault);
     match fault {
-        // The text says what to do, and starting again is not it.
+        // A restart does not help with these faults, and their messages already say what to do.
         Fault::Lost(what) | Fault::Diverged(what) => {
             tracing::error!("this node is stopping: {what}")
         }
@@ -51,7 +49,8 @@ pub(super) fn end_process(fault: &Fault) -> ! {
     std::process::exit(FAULT_STATUS)
 }
 
-/// Ends the process when Raft says so; for good, if the state in `directory` is wrong.
+/// Returns the hook that ends the process on a Raft fault. If the state has diverged, it also marks `directory` so that
+/// the node cannot start again.
 pub(super) fn raft_hook(directory: PathBuf) -> StopHook {
     Arc::new(move |fault| {
         if let Fault::Diverged(why) = fault
@@ -63,7 +62,7 @@ pub(super) fn raft_hook(directory: PathBuf) -> StopHook {
     })
 }
 
-/// Ends the process because the other members, `by` among them, refuse this node for good. Says what to do instead.
+/// Logs instructions and exits, because the other members, including node `by`, permanently reject this node.
 pub(super) fn end_process_refused(
     config: &ServeConfig,
     refusal: Refusal,
@@ -72,7 +71,8 @@ pub(super) fn end_process_refused(
 ) -> ! {
     let (version, dir) = (env!("CARGO_PKG_VERSION"), config.data_dir.display());
     match refusal {
-        // It has forgotten its votes and what it acknowledged. Everything in the text: what is to be typed ends its line.
+        // This node has lost its votes and acknowledged writes. Use no structured log fields, so that each command in
+        // the instructions ends its line and can be copied.
         Refusal::Replaced => tracing::error!(
             "this node is stopping: its node id belongs to a different data directory\n{}",
             way_back(config, by, last_known)
@@ -89,7 +89,7 @@ pub(super) fn end_process_refused(
     std::process::exit(FAULT_STATUS)
 }
 
-/// Ends the process of a newcomer whose name belongs to `holder`, which runs.
+/// Exits because this joining node has the same `node_id` as the running node `holder`.
 pub(super) fn end_process_taken(holder: u64) -> ! {
     tracing::error!(
         "this node is stopping: node {holder} has the same node_id and is running. To replace it, stop it first; to add \
@@ -98,7 +98,7 @@ pub(super) fn end_process_taken(holder: u64) -> ! {
     std::process::exit(FAULT_STATUS)
 }
 
-/// How a machine whose disk was lost comes back.
+/// Returns instructions for adding a machine to the cluster again after it has lost its disk.
 fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     let old = config.node_id;
     let listed = config.peers.iter().map(|p| p.id).max();
@@ -124,7 +124,8 @@ fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     )
 }
 
-/// What the configuration of a node like `config` says when it joins as node `new`; the README shows the same keys.
+/// Returns the configuration file with which this machine can join as node `new`. The deployment guide shows the same
+/// keys.
 fn joining(config: &ServeConfig, new: u64) -> String {
     let mut lines = vec![
         format!("node_id = {new}  # or another number that was never used"),
@@ -155,7 +156,7 @@ fn joining(config: &ServeConfig, new: u64) -> String {
     if config.insecure_no_auth {
         lines.push("insecure_no_auth = true".to_owned());
     }
-    // A secret is never printed, only where it is.
+    // Print only the location of the secret, never its value.
     if let Some(path) = &config.peer_secret_file {
         lines.push(format!("peer_secret_file = {path:?}"));
     } else if config.peer_secrets.are_set() {
@@ -166,7 +167,7 @@ fn joining(config: &ServeConfig, new: u64) -> String {
     lines.join("\n")
 }
 
-/// SIGTERM and SIGINT.
+/// Listens for SIGTERM and SIGINT.
 pub(super) struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
@@ -184,7 +185,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal, and returns its name.
     pub(super) async fn next(&mut self) -> &'static str {
         tokio::select! {
             biased;
@@ -224,7 +225,8 @@ mod tests {
         ] {
             assert!(text.contains(line), "{text}");
         }
-        // The file is whole: a node can start with it, and is the old one but for number and founding.
+        // The printed file must be usable, and differ from the old one only in the node id and in joining instead of
+        // founding.
         let file = joining(&config, 5);
         let joined = ServeConfig::parse(&file).expect("readable");
         assert!(joined.check().is_empty());

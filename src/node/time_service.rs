@@ -1,8 +1,7 @@
-//! Waits at a start until the machine's time service has set the clock.
+//! Delays startup until the machine's time service has synchronised the clock. Just after a boot, the clock can be
+//! hours ahead, and the cluster's time can never go back. This must run before anything reads the wall clock.
 //!
-//! Purpose: the cluster's time cannot be taken back, and a machine that has just booted may be hours ahead for some seconds.
-//! Callers: `node::run`, before anything reads the wall clock.
-//! Invariant: the wait ends when the machine has been up for [`SETTLED`]; later starts ask nothing.
+//! Invariant: the wait ends when the machine has been up for [`SETTLED`]. Later starts skip the check.
 
 use std::time::Duration;
 
@@ -14,7 +13,8 @@ use punctual_leader::clock::SETTLED;
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the kernel knows, by way of systemd: the packaged unit forbids the system call. `None`: no answer, as in a container.
+/// Reads the clock's synchronisation status from `timedatectl`, because the packaged systemd unit forbids the system
+/// call. Returns `None` if that fails, as in a container.
 pub(super) async fn ask() -> Option<String> {
     let mut command = Command::new("timedatectl");
     let asked = command.arg("show").kill_on_drop(true).output();
@@ -22,7 +22,7 @@ pub(super) async fn ask() -> Option<String> {
     String::from_utf8(said.stdout).ok()
 }
 
-/// Without a time service there is nothing to wait for.
+/// Whether a time service is enabled but has not synchronised the clock yet.
 fn is_pending(said: &str) -> bool {
     ["NTP=yes", "NTPSynchronized=no"]
         .iter()

@@ -1,9 +1,8 @@
-//! What a node does when it cannot read its own state.
+//! Handles failures to read this node's state.
 //!
-//! Purpose: a damaged block answers 500 for ever and may be asked for by the leader's loop, while the other nodes have the same
-//! rows whole. So a node with others beside it stops, and they serve. One that is alone goes on with what can be read, unless
-//! its leader needs the rest.
-//! Callers: `node::assemble` puts it around the state's store.
+//! A damaged block makes the same requests, or the leader's loop, fail forever. So the node exits if other voters,
+//! which have intact copies, can take over. A single node keeps serving the readable data, unless its leader loop needs
+//! the damaged rows.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -13,7 +12,7 @@ use punctual_base::fault::Fault;
 use punctual_raft::{Consensus, unreadable};
 use punctual_state::replica::Replica;
 
-/// Decides, once it knows whom to ask about the members.
+/// Decides whether a failed read stops the node, depending on whether there are other voters.
 #[derive(Default)]
 pub(super) struct Unreadable {
     consensus: OnceLock<Weak<dyn Consensus>>,
@@ -21,12 +20,12 @@ pub(super) struct Unreadable {
 }
 
 impl Unreadable {
-    /// From now on `consensus` says who the members are.
+    /// Sets the source of the cluster's membership, once Raft has started.
     pub(super) fn ask(&self, consensus: Weak<dyn Consensus>) {
         let _set_once = self.consensus.set(consensus);
     }
 
-    /// A read has failed. Whoever made it gets the fault too.
+    /// Handles a failed read. If the node keeps running, the reader also gets the fault.
     pub(super) fn met(&self, fault: &Fault) {
         let Some(consensus) = self.consensus.get().and_then(Weak::upgrade) else {
             return; // A start that fails says why itself.
@@ -45,7 +44,8 @@ impl Unreadable {
     }
 }
 
-/// For a leader that cannot lead: with a damaged state it would take office and leave it for ever.
+/// Returns the callback for a failed leader loop, which exits if the store is damaged. Otherwise the node would become
+/// leader and resign again forever.
 pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
     move || {
         if let Some(fault) = replica.store().damage() {

@@ -1,9 +1,9 @@
-//! Keeps the state durable and the disk small.
+//! Runs the state store's background maintenance on every node. It flushes by age and amount of work, so that a restart
+//! replays little and the log can be purged. It also deletes the files of expired history, and reads rows to compute
+//! state digests.
 //!
-//! Purpose: flush the state store by age and by work done, so that a restart replays little and the log can be purged;
-//! drop whole files below flushed watermarks; read for digests. Callers: `node` starts it on every node.
-//! Bounds: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash (the store itself flushes
-//! when its memory budget is full).
+//! Invariant: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash. The store also flushes by
+//! itself when its memory budget is full.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use punctual_state::replica::Replica;
 pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
 /// Amount of unflushed work at which it is flushed. A batch of a hundred leases counts as a hundred.
 pub(super) const FLUSH_WEIGHT: u64 = 120_000;
-/// How often files below watermarks are looked for.
+/// How often the files of expired history (below the watermarks) are deleted.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Read for a digest at each look.
+/// Number of bytes that each maintenance round reads for a state digest.
 const DIGEST_BYTES: usize = 4 << 20;
 
-/// What to do with a fault: production ends the process.
+/// Callback for a fault. In production, it ends the process.
 pub(super) type OnFault = Arc<dyn Fn(&Fault) + Send + Sync>;
 
-/// Runs until dropped.
+/// Runs the maintenance loop until the future is dropped.
 pub(super) fn keep(
     replica: Arc<Replica>,
     rt: Arc<dyn Runtime>,
@@ -53,7 +53,7 @@ pub(super) fn keep(
             }
             if replica.digests.is_reading() {
                 let store = Arc::clone(&replica);
-                // What follows from a failed read is decided in one place, `unreadable`, which has heard of it.
+                // Ignore the result: the store has already reported any failed read to `read_failures`.
                 let _heard = blocking(rt.as_ref(), move || store.digests.step(DIGEST_BYTES)).await;
             } else if discarded_at.elapsed() >= DISCARD_EVERY {
                 let store = Arc::clone(&replica);
@@ -71,11 +71,12 @@ fn report(done: Option<Result<(), Fault>>, on_fault: &OnFault) {
     }
 }
 
-/// Drops whole files below the watermarks as they were before this call's own flush: a watermark that is not durable yet
-/// could be lost, and with it the reason why the rows are absent.
+/// Deletes the files of expired history. It reads the watermarks and then flushes before deleting, because otherwise a
+/// crash could restore an older watermark whose rows are gone.
 fn discard(replica: &Replica) -> Result<(), Fault> {
     let cluster = replica.resident().cluster.clone();
-    // Asked second: an image that is taken from here on has these watermarks, or higher ones.
+    // Check this after reading the watermarks, so that any digest that starts later sees these watermarks or higher
+    // ones.
     if replica.digests.is_reading() {
         return Ok(());
     }

@@ -1,7 +1,9 @@
 //! Sends a message as a plain-text email over SMTP.
 //!
-//! Invariants: the connection goes to an address that the guard has checked, and the certificate is checked against the host's
-//! name. With STARTTLS, nothing is sent unless the upgrade succeeds. A password is never sent unencrypted.
+//! Invariants:
+//! 1. The server's address passes the same checks as for HTTP jobs, and its certificate must match the host name.
+//! 2. With STARTTLS, nothing is sent unless the upgrade succeeds.
+//! 3. A password is never sent unencrypted.
 
 use std::net::SocketAddr;
 
@@ -20,7 +22,7 @@ use punctual_client::worker::http::Delivery;
 use punctual_validate::convert::channel::{Encryption, MailServer};
 use punctual_wire::Channel;
 
-/// Bytes of the log in an email.
+/// Maximum number of log bytes in an email.
 const LOG_MAX: usize = 16 << 10;
 
 /// `id` is the same in every attempt, so that mail clients can drop a duplicate.
@@ -96,7 +98,7 @@ async fn transmit(
     let from_start = (server.encryption == Encryption::Tls)
         .then(tls)
         .transpose()?;
-    // A third of the time for each address leaves time for the next one.
+    // Give each address a third of the timeout, so that there is time to try the next one.
     let (hello, patience) = (ClientId::default(), Some(TIMEOUT.to_duration() / 3));
     let mut connection =
         AsyncSmtpConnection::connect_tokio1(addresses, patience, &hello, from_start, None).await?;
@@ -109,7 +111,7 @@ async fn transmit(
     let response = connection
         .send(email.envelope(), &email.formatted())
         .await?;
-    // The server has accepted the message, so a failed goodbye must not cause a retry.
+    // The server has accepted the message, so a failed `QUIT` must not cause a retry.
     let _delivered_anyway =
         tokio::time::timeout(TIMEOUT.to_duration() / 15, connection.quit()).await;
     Ok(response.first_line().unwrap_or_default().to_owned())

@@ -1,13 +1,13 @@
-//! What a notification says, independent of the service that shows it.
+//! Builds the content of a notification, independently of the service that displays it.
 //!
-//! Invariant: every text of a [`Message`] is plain and unescaped, and has no control characters but line breaks and tabs. All
-//! of it but `link` may come from a job, so each preset escapes all of it.
+//! Invariant: the text fields of a [`NotificationMessage`] are unescaped, and have no control characters except line
+//! breaks and tabs. Every field except `link` may come from a job, so each service's format must escape it.
 
 use serde::Deserialize;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// The payload of a delivery, as `state::notices::channels` writes it.
+/// The payload of a notification's execution, as the state machine writes it.
 #[derive(Debug, Deserialize)]
 pub(super) struct Notification {
     pub(super) channel: String,
@@ -52,9 +52,9 @@ pub(super) struct Message {
     pub(super) execution_id: String,
     pub(super) error: String,
     pub(super) log: String,
-    /// The page of the console that shows more.
+    /// URL of the console page with the details.
     pub(super) link: String,
-    /// RFC 3339.
+    /// Time of the event, in RFC 3339.
     pub(super) at: String,
 }
 
@@ -140,7 +140,8 @@ fn details(event: &Event, tone: Tone) -> String {
     format!("Execution {id} failed after {attempts} attempt{plural} ({reason}).{more}")
 }
 
-/// One line of at most 1,000 bytes, without the characters that end a header or reverse the direction of text.
+/// Makes `text` one line of at most 1,000 bytes. Replaces characters that could end a header or reverse the text
+/// direction.
 fn line(text: &str) -> String {
     let is_unsafe =
         |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -1,6 +1,6 @@
-//! The requests that Slack, Discord, Microsoft Teams, PagerDuty and ntfy expect.
+//! Builds the notification requests for Slack, Discord, Microsoft Teams, PagerDuty and ntfy.
 //!
-//! Sizes are counted in bytes, which is never less than the characters that the services count.
+//! The services limit the number of characters. This module counts bytes instead, which is always safe.
 //! `tests/channels/services.py` has each service's schema and limits.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use punctual_wire::{Channel, HttpCall, Json};
 const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 const OPEN: &str = "Open in Punctual";
 
-/// Only PagerDuty has a default.
+/// Returns the channel's URL. Only PagerDuty channels may omit it.
 pub(super) fn url(channel: &Channel) -> String {
     channel.url.as_deref().unwrap_or(PAGERDUTY).to_owned()
 }
@@ -35,7 +35,7 @@ fn in_code(c: char) -> String {
     }
 }
 
-/// Slack makes mentions and links of `<…>`, even inside a code block.
+/// Escapes a character for Slack, which turns `<…>` into mentions and links even inside a code block.
 fn for_slack(c: char) -> String {
     match c {
         '&' => "&amp;".to_owned(),
@@ -45,7 +45,8 @@ fn for_slack(c: char) -> String {
     }
 }
 
-/// An incoming webhook with Block Kit. A header has at most 150 characters, and a section 3,000.
+/// Builds a Slack incoming webhook request with Block Kit. Headers are limited to 150 characters, and sections to
+/// 3,000.
 pub(super) fn slack(channel: &Channel, message: &Message) -> HttpCall {
     let escaped = |text: &str, max| tail_escaped(text, max, for_slack);
     let plain = |text: String| json!({"type": "plain_text", "text": text, "emoji": false});
@@ -85,7 +86,7 @@ fn for_discord(c: char) -> String {
     }
 }
 
-/// A webhook with one embed. A title has at most 256 characters, and a description 4,096.
+/// Builds a Discord webhook request with one embed. Titles are limited to 256 characters, and descriptions to 4,096.
 pub(super) fn discord(channel: &Channel, message: &Message) -> HttpCall {
     let mut description = tail_escaped(&message.text, 700, for_discord);
     for (heading, text, max) in [
@@ -99,7 +100,7 @@ pub(super) fn discord(channel: &Channel, message: &Message) -> HttpCall {
             );
         }
     }
-    // The field `url` would reject the whole message for a host name without a dot.
+    // Put the link in the description. In the field `url`, a host name without a dot makes Discord reject the message.
     description += &format!("\n[{OPEN}]({})", head(&message.link, 600));
     let color = match message.tone {
         Tone::Bad => 0x00d9_2d20,
@@ -123,7 +124,8 @@ pub(super) fn discord(channel: &Channel, message: &Message) -> HttpCall {
     }
 }
 
-/// An Adaptive Card, the only format that Workflows posts, of at most 28 KB. A `TextRun` is never read as Markdown.
+/// Builds a Teams Adaptive Card of at most 28 KB, the only format that Teams Workflows posts. It uses `TextRun`, which
+/// is never parsed as Markdown.
 pub(super) fn teams(channel: &Channel, message: &Message) -> HttpCall {
     let block = |run: Value, spacing: &str| json!({"type": "RichTextBlock", "spacing": spacing, "inlines": [run]});
     let color = match message.tone {
@@ -165,14 +167,15 @@ pub(super) fn teams(channel: &Channel, message: &Message) -> HttpCall {
     )
 }
 
-/// The same for all events of one source, so that a recovery resolves the incident. Names could exceed its 255 characters.
+/// Returns PagerDuty's incident key. All events of one source share it, so that a recovery resolves the incident. It is
+/// a hash, because the names could exceed the limit of 255 characters.
 pub(super) fn dedup_key(cluster_id: u64, tenant: &str, source: &str) -> String {
     let hash = Sha256::digest(format!("{cluster_id}/{tenant}/{source}"));
     let digits = hash.iter().take(16).map(|byte| format!("{byte:02x}"));
     format!("punctual-{}", digits.collect::<String>())
 }
 
-/// The Events API v2. A summary has at most 1,024 characters.
+/// Builds a request for PagerDuty's Events API v2. The summary is limited to 1,024 characters.
 pub(super) fn pagerduty(channel: &Channel, message: &Message, dedup_key: &str) -> HttpCall {
     if message.tone == Tone::Good {
         let body =
@@ -207,7 +210,7 @@ pub(super) fn pagerduty(channel: &Channel, message: &Message, dedup_key: &str) -
     post(channel, &body)
 }
 
-/// Plain text to a topic. Above 4,096 bytes, ntfy would turn it into an attachment.
+/// Builds a plain-text request for an ntfy topic. Above 4,096 bytes, ntfy would turn the text into an attachment.
 pub(super) fn ntfy(channel: &Channel, message: &Message) -> HttpCall {
     let (priority, tag) = match message.tone {
         Tone::Bad => ("high", "rotating_light"),

@@ -1,6 +1,7 @@
-//! The request of a `webhook` channel: the message's fields as JSON, or a template filled with them.
+//! Builds the request of a `webhook` channel: either the message's fields as JSON, or a template filled with them.
 //!
-//! Invariant: a value is inserted once and encoded for its place. It cannot add a field, a placeholder or a secret.
+//! Invariant: values are inserted in a single pass and escaped for their context, so they cannot inject a field, a
+//! placeholder or a secret reference.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use punctual_client::worker::http::Delivery;
 use punctual_validate::convert::channel::next_placeholder;
 use punctual_wire::{Channel, HttpCall};
 
-/// Largest body after filling, in bytes.
+/// Maximum size of the rendered body, in bytes.
 const FILLED_MAX: usize = 1 << 20;
 
 pub(super) fn request(
