@@ -1,4 +1,4 @@
-//! One sign-in attempt: its PKCE verifier (RFC 7636), and the state and nonce that are derived from it.
+//! Holds the PKCE verifier (RFC 7636) of one sign-in attempt, and derives the state and nonce from it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,4 @@
-//! Reading the claims of a JWT.
+//! Reads and checks the claims of a JWT.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Requests to an issuer: verified TLS, no redirects, and limits on time and size.
+//! Sends requests to an OpenID Connect issuer, with verified TLS, no redirects, and limits on time and size.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -49,7 +49,7 @@ pub(crate) fn client(issuer: &str, ca_file: Option<&Path>) -> Result<Client, Str
         let verifier = Verifier::new_with_extra_roots(extra, provider).map_err(|why| {
             format!("no certificate authority can be loaded ({why}); set ca_file")
         })?;
-        // This is how the platform's verifier is installed; it checks every certificate.
+        // Despite the name `dangerous`, this installs the platform's verifier, which checks every certificate.
         tls.dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
     };

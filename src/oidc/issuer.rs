@@ -1,4 +1,4 @@
-//! One issuer: its discovery document, its signing keys, and the verification of its JWTs.
+//! Fetches and caches an issuer's discovery document and signing keys, and verifies its JWTs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(30);
 const PACE: Duration = Duration::from_secs(1);
 const KEYS_MAX: usize = 100;
 
-/// What an issuer publishes.
+/// An issuer's discovery document and signing keys.
 pub(crate) struct Metadata {
     /// The discovery document; `null` if `jwks_url` is configured.
     pub(crate) discovery: Value,
@@ -94,7 +94,7 @@ impl Issuer {
         }
     }
 
-    /// The result of a refresh that started after this call. Concurrent callers share one.
+    /// Fetches the metadata again. Concurrent callers share a fetch, provided that it started after they called.
     async fn refresh(&self) -> Result<Arc<Metadata>, Error> {
         let asked_at = Instant::now();
         let mut refreshed_at = self.refreshed_at.lock().await;
@@ -198,7 +198,7 @@ impl Issuer {
         now: Timestamp,
     ) -> Result<Claims, Error> {
         let header = jsonwebtoken::decode_header(jwt).ok();
-        // With HMAC, anyone could sign with a public key as the secret.
+        // Reject HMAC, because anyone could then sign a JWT by using the public key as the secret.
         let Some(header) = header.filter(|it| it.alg.family() != AlgorithmFamily::Hmac) else {
             return Err(Error::Invalid(
                 "the JWT is malformed, or is not signed with RSA, ECDSA or EdDSA".into(),
@@ -208,7 +208,7 @@ impl Issuer {
         validation.set_issuer(&[&self.url]);
         validation.set_audience(&[audience]);
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        // The library would read the system clock.
+        // `check_times` checks the expiry instead, because the library would use the system clock.
         validation.validate_exp = false;
         let mut claims = self.metadata().await?.decode(jwt, &header, &validation)?;
         if claims.is_none() {
@@ -227,7 +227,8 @@ impl Issuer {
     }
 }
 
-/// Sets can hold encryption keys and unknown types, which must not hide the other keys.
+/// Parses a signing key. Returns `None` for encryption keys and unknown types, so that the rest of the key set stays
+/// usable.
 fn signing_key(json: &Value) -> Option<(Option<String>, DecodingKey)> {
     let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
     let key = DecodingKey::from_jwk(&jwk).ok()?;

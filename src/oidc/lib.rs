@@ -1,9 +1,8 @@
-//! Single sign-on: turns an authorization code or a machine's JWT into a verified name with permissions.
+//! Implements single sign-on: turns an authorization code or a machine's JWT into a verified name with permissions.
 //!
-//! Callers: `api` creates a token for the result; `console` and `cli` start sign-ins with [`Attempt`]; `config` reads [`Settings`].
 //! Invariants:
-//! 1. An issuer is contacted only during a sign-in, so a node starts and serves while it is down.
-//! 2. Only the configuration and the issuer's own discovery document name addresses. A JWT never does.
+//! 1. An issuer is contacted only during a sign-in, so a node starts and serves while the issuer is down.
+//! 2. URLs come only from the configuration and the issuer's discovery document, never from a JWT.
 //! 3. Nodes keep no state for a sign-in in progress, so any node can finish it.
 
 mod attempt;

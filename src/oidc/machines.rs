@@ -1,4 +1,4 @@
-//! Sign-in for machines: a JWT from a CI system or Kubernetes, matched against `oidc.machines`.
+//! Signs machines in by matching a JWT from a CI system or Kubernetes against `oidc.machines`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Machines {
         let _slot = issuer.slot()?;
         let claims = issuer.verify(jwt, &rule.audience, now).await?;
         let subject = claims.text("sub").unwrap_or_default();
-        // Subjects can contain a project's display name.
+        // Encode spaces, because a subject can contain a project's display name.
         let name = format!("{}:{}", rule.name, subject.replace(' ', "%20"));
         let name = TokenId::of_identity(&name).map_err(|why| {
             Error::Invalid(format!(
@@ -87,7 +87,8 @@ impl Machines {
         })
     }
 
-    /// Chooses by unverified claims. If no rule accepts them, the closest rule is returned, so that verification names the cause.
+    /// Selects a rule from the JWT's unverified claims. If no rule accepts them, returns the closest one, so that
+    /// verification can report the cause.
     fn rule_for(&self, jwt: &str) -> Result<&(MachineRule, Arc<Issuer>), Error> {
         let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(jwt)
             .map(Claims)

@@ -1,4 +1,4 @@
-//! Sign-in for people: the authorization code flow with PKCE, and the mapping of groups to permissions.
+//! Signs users in with the authorization code flow and PKCE, and maps their groups to permissions.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use punctual_base::time::Timestamp;
 /// How much of a provider's error is shown.
 const ERROR_CHARACTERS: usize = 200;
 
-/// The issuer at which people sign in.
+/// Signs users in at the configured identity provider.
 pub struct People {
     issuer: Issuer,
     client_id: String,
@@ -53,7 +53,7 @@ impl People {
         self.redirect_url.trim_end_matches(CALLBACK_PATH)
     }
 
-    /// The provider's sign-in page, without the parameters that [`Attempt::url`] adds.
+    /// The provider's sign-in page, without the parameters that [`SignInAttempt::url`] adds.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Busy`].
@@ -161,7 +161,8 @@ impl People {
         }
     }
 
-    /// Many providers leave the e-mail address or the groups out of the ID token, and return them only here.
+    /// Adds the claims from the user info endpoint. Many providers leave the e-mail address or groups out of the ID
+    /// token.
     async fn add_user_info(
         &self,
         discovery: &Value,

@@ -1,4 +1,4 @@
-//! The `[oidc]` section of the configuration, and its checks.
+//! Defines and validates the `[oidc]` section of the configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use punctual_base::vocabulary::Role;
 
 /// The console's page to which the provider sends the browser back.
 pub const CALLBACK_PATH: &str = "/sign-in/callback";
-/// Starts the name of a person whose name claim is not an e-mail address.
+/// Name prefix for users whose name claim is not an e-mail address.
 pub(crate) const PERSON_PREFIX: &str = "sso";
 
 /// The `[oidc]` section. The configuration reference describes each key.
@@ -87,7 +87,7 @@ pub struct MachineRule {
     /// Values that the JWT's claims must have. A trailing `*` matches a prefix.
     pub claims: BTreeMap<String, String>,
     pub issuer: String,
-    /// Starts the machine's name, which continues with its `sub` claim.
+    /// Prefix of the machine's name, which is followed by its `sub` claim.
     pub name: String,
     pub roles: Vec<Role>,
     pub tenants: Option<Vec<String>>,
@@ -95,7 +95,7 @@ pub struct MachineRule {
     pub payloads: Option<bool>,
     pub collections: Option<Vec<String>>,
     pub providers: Option<Vec<String>>,
-    /// Replaces discovery.
+    /// URL of the issuer's signing keys. If it is set, OpenID discovery is skipped.
     pub jwks_url: Option<String>,
     pub ca_file: Option<PathBuf>,
     /// A bearer token for reading the keys, which Kubernetes requires by default.

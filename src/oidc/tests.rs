@@ -1,4 +1,4 @@
-//! Tests of names, permissions and settings. `tests/sso` tests the protocol against a real provider.
+//! Tests names, permissions and settings. `tests/sso` tests the protocol against a real provider.
 
 use serde_json::{Value, json};
 
