@@ -1,6 +1,8 @@
-//! One lease: a scan, or one attempt at a step (observe, ask, write once, observe, report).
+//! Handles one lease of a provider worker: a scan, or one attempt at a step. A step reads the job, asks the server what
+//! to do, writes once, reads again and reports.
 //!
-//! Callers: the worker loop. Invariant: the server's answer to a report ends the lease; without one the lease is given back.
+//! Invariant: the server ends the lease when it accepts the final report. If reporting fails, the worker releases the
+//! lease.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use punctual_wire::{
     Fields, Mutation, ScanAnswer, SendOutcome, SendResult, StepAnswer, StepPayload, system,
 };
 
-/// A scan has many pages: it may take as long as so many single reads.
+/// The timeout of a scan as a multiple of the read timeout, because a scan may read many pages.
 const READS_IN_A_SCAN: u32 = 6;
 
 pub(super) struct Attempts {
@@ -75,7 +77,7 @@ impl Attempts {
             .call(post().json(report)?)
             .await
             .map(|answer| answer.value);
-        // A server of 0.1.0 does not know `runs`.
+        // Servers of release 0.1.0 reject the field `runs`, so retry without it.
         if matches!(&first, Err(Error::Problem(problem)) if problem.code == "invalid_request")
             && let Ok(mut report) = serde_json::to_value(report)
             && remove_runs(&mut report)
@@ -121,7 +123,7 @@ impl Attempts {
                 .map(drop)
         };
         match report(self.read(None).await).await {
-            // Operators look at the provider's health, not at this process's log.
+            // Report the rejection as a scan error, so that operators see it in the provider's health.
             Err(error) if !error.is_transient() => {
                 report(Err(excerpt(&format!(
                     "the server rejected the provider's list of jobs: {error}"
@@ -170,7 +172,7 @@ impl Attempts {
     }
 
     async fn write(&self, call: &Mutation, deadline: Instant) -> SendResult {
-        // `timeout_at` would begin the call before it looks at the time.
+        // Check the deadline first, because `timeout_at` would start the write even if it has passed.
         if Instant::now() >= deadline {
             return sent(
                 SendOutcome::Throttled,

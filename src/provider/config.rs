@@ -1,6 +1,7 @@
-//! The file of `punctual provider run`: one TOML table for each provider, under the name of its manifest.
+//! Parses the configuration file of `punctual provider run`. It has one TOML table for each provider, named after the
+//! provider's manifest.
 //!
-//! Callers: `cli::provide`. Invariant: nothing here needs the provider to be up.
+//! Invariant: parsing never contacts a provider.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,11 +30,13 @@ enum Connection {
     Http(http::Config),
 }
 
+/// Parses the text of the configuration file.
+///
 /// # Errors
-/// What is wrong, and in which table.
+/// A message that names the problem and its line or table.
 pub fn read(text: &str) -> Result<Vec<Provider>, String> {
     let tables: BTreeMap<String, Table> = toml::from_str(text).map_err(|error| {
-        // The library's own text quotes the line, which may hold a secret.
+        // Do not use the TOML library's full message: it quotes the line, which may contain a secret.
         let before = error
             .span()
             .and_then(|span| text.get(..span.start))
@@ -89,7 +92,7 @@ mod tests {
             .split("```")
             .next()
             .unwrap();
-        // A machine without certificate authorities would refuse https.
+        // Use HTTP, because HTTPS fails on a machine without CA certificates.
         assert_eq!(read(&example.replace("https:", "http:")).unwrap().len(), 3);
     }
 

@@ -1,6 +1,5 @@
-//! Requests a scan when a file in a provider's directory changes, so that drift is found within seconds.
-//!
-//! Callers: [`Provider::serve`](crate::Provider::serve). Events can be lost, and the periodic scan then finds the change.
+//! Requests a scan when a file in a provider's directory changes, so that drift is found within seconds. If an event is
+//! lost, the periodic scan finds the change.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! A service with the HTTP contract of `docs/reference/providers.md`.
+//! Reads and writes jobs in a service that implements the HTTP contract of `docs/reference/providers.md`.
 //!
-//! Callers: `provider::attempt`. Invariant: no request is repeated, and no redirect is followed.
+//! Invariant: no request is repeated, and no redirect is followed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -90,7 +90,7 @@ impl Http {
     ) -> Result<Response, String> {
         let mut headers = Vec::from_iter(token.map(|token| ("idempotency-key", token.to_owned())));
         if let Some(path) = &self.config.token_file {
-            // Each time, so that it can be rotated.
+            // Read the token for each request, so that it can be rotated.
             let secret = punctual_base::text::read_secret(path)
                 .map_err(|e| format!("token_file cannot be read: {e}"))?;
             headers.push(("authorization", format!("Bearer {secret}")));
@@ -101,7 +101,7 @@ impl Http {
             headers,
             token: None,
             body: body.map(|body| body.to_string().into_bytes()),
-            // The caller's limit comes first.
+            // The caller applies its own, shorter timeout.
             timeout: HOUR,
         };
         let answer = self.transport.send(request).await;
@@ -194,7 +194,8 @@ fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
 }
 
 fn observed(name: &str, answer: &Response) -> Result<Vec<ProviderJob>, String> {
-    // A gateway without its service says 404 too, and a deletion would count as verified.
+    // Require an explicit `absent`. A gateway may also return 404 when the service is down, which must not confirm a
+    // deletion.
     let says_absent = |body: Value| body["absent"] == true;
     if answer.status == 404 && serde_json::from_slice(&answer.body).is_ok_and(says_absent) {
         return Ok(Vec::new());

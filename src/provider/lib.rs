@@ -1,12 +1,13 @@
-//! The worker of the built-in providers: pg_cron, crontab and the HTTP contract.
+//! Implements the worker for the built-in providers: pg_cron, crontab and HTTP services. It holds the credentials, and
+//! reads and writes jobs as the server instructs.
 //!
-//! Purpose: read and write jobs at a provider, as the server says. It holds the credentials, and decides nothing.
-//! Callers: `cli::provide`. Reading order: `attempt` (one lease), `config`, then any adapter.
+//! Reading order: `lease_handler`, `config`, then any adapter.
+//!
 //! Invariants:
 //! 1. A write is sent once, only with the server's permission, and not after its deadline.
-//! 2. An adapter says `rejected`, `throttled` or `superseded` only if nothing has changed, and nothing will.
-//! 3. A job is absent only if the provider says so. A list is whole, or an error.
-//! 4. Providers share no slots and no connections, so one that hangs delays no other.
+//! 2. An adapter reports `rejected`, `throttled` or `superseded` only if the write has had no effect and never will.
+//! 3. A job counts as absent only if the provider confirms it. Listing returns either all jobs or an error.
+//! 4. Providers share no slots or connections, so one that hangs delays no other.
 
 #![cfg_attr(
     test,
@@ -38,15 +39,15 @@ mod pg_cron;
 
 pub use config::read;
 
-/// Most jobs of one provider: the server takes no more in a scan.
+/// Maximum number of jobs at one provider. The server accepts no more in a scan.
 const JOBS_MAX: usize = 10_000;
 
-/// One type of provider. Its futures are dropped when their time is over.
+/// Reads and writes the jobs of one type of provider. The returned futures are dropped when they time out.
 trait Adapter: Send + Sync {
-    /// Name and version, for the record of an observation.
+    /// Returns the adapter's name and version, which are recorded with each observation.
     fn version(&self) -> &'static str;
 
-    /// The job of this name, if it is there; without a name, every job.
+    /// Reads the named job if it exists, or all jobs if `name` is `None`.
     fn read<'a>(&'a self, name: Option<&'a str>)
     -> BoxFuture<'a, Result<Vec<ProviderJob>, String>>;
 
@@ -66,7 +67,7 @@ fn sent(outcome: SendOutcome, detail: &str) -> SendResult {
     }
 }
 
-/// The beginning of what a provider said, on one line.
+/// Truncates a provider's message, and puts it on one line.
 fn excerpt(text: &str) -> String {
     const BYTES: usize = 800;
     let beginning = text
@@ -75,7 +76,7 @@ fn excerpt(text: &str) -> String {
     beginning.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// One table of the configuration file.
+/// A provider, as configured by one table of the configuration file.
 pub struct Provider {
     name: String,
     settings: Settings,
@@ -84,7 +85,7 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// Works on its steps and scans until it is drained.
+    /// Runs the provider's steps and scans until the worker is drained.
     ///
     /// # Errors
     /// As [`Worker::run`].

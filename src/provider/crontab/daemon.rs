@@ -1,6 +1,5 @@
-//! Which files the host's cron daemon reads. Debian's cron and cronie differ.
-//!
-//! Callers: `provider::crontab`. The rules for cronie are those of `not_a_crontab` and `check_open` in its `database.c`.
+//! Determines which files the host's cron daemon reads, which differs between Debian's cron and cronie. The rules for
+//! cronie follow `not_a_crontab` and `check_open` in its `database.c`.
 
 use std::fs;
 use std::sync::LazyLock;

@@ -1,9 +1,11 @@
-//! The jobs of a `cron.d` directory. A new job gets a file of its own; an adopted line is edited where it stands.
+//! Reads and writes the jobs in a `cron.d` directory. A new job gets its own file, and an adopted line is edited in
+//! place. Fencing tokens, the lock and temporary files are in `.punctual/`.
 //!
-//! Callers: `provider::attempt`. `text` reads and edits one file. Fences, the lock and unfinished files are in `.punctual/`.
 //! Invariants:
-//! 1. A change is one rename or one unlink, under the lock, after its fence is on disk. Cron sees the old file or the new.
-//! 2. A file that cron ignores is never mended while it holds other jobs: whoever could write it would get them run.
+//! 1. Each change is one rename or unlink, made under the lock after its fencing token is on disk. Cron sees either the
+//!    old file or the new one.
+//! 2. A file that cron ignores is never repaired if it contains other jobs, because that would run commands from
+//!    anybody who could write to it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, Permissions};
@@ -36,7 +38,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Crontab {
     directory: PathBuf,
-    /// Whose jobs may be written; `None`: everybody's.
+    /// The users whose jobs may be changed. `None` allows all users.
     users: Option<Vec<String>>,
     flavour: Daemon,
     /// Whether a change of a file starts a scan.
@@ -57,7 +59,7 @@ impl Default for Crontab {
 struct CronFile {
     name: String,
     text: Text,
-    /// `None`: it is not there yet.
+    /// `None` if the file does not exist yet.
     metadata: Option<Metadata>,
 }
 
@@ -117,7 +119,7 @@ impl Crontab {
         text.map_or(Ok(0), |text| text.trim().parse().map_err(io::Error::other))
     }
 
-    /// Those that cron reads come first.
+    /// Reads all files in the directory. Files that cron ignores are sorted last.
     fn files(&self) -> io::Result<Vec<CronFile>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -142,7 +144,7 @@ impl Crontab {
         Ok(files)
     }
 
-    /// Tells a file that was renamed from an old backup.
+    /// Whether the job has its latest fencing token. This distinguishes a renamed file from an old backup copy.
     fn is_latest(&self, job: &Job) -> bool {
         is_plain(&job.name)
             && job
@@ -190,7 +192,7 @@ impl Crontab {
         Ok(found.into_values().collect())
     }
 
-    /// The new text of the file, or why there is none.
+    /// Returns the file's text after the change, or the reason why the change is rejected.
     fn edited(&self, call: &Mutation, file: &CronFile, root: u32) -> Result<String, String> {
         let spec = (!call.delete).then(|| checked(&call.spec)).transpose()?;
         let old = file
@@ -210,7 +212,7 @@ impl Crontab {
                 ));
             }
         }
-        // An edit adds the final newline, which would start the job in the last line.
+        // An edit adds a missing final newline, which would activate another job on the last line.
         let mut cut_off = file.text.jobs.iter();
         let cut_off = cut_off.find(|job| job.name != call.name && file.text.is_unterminated(job));
         if let Some(problem) = file
@@ -299,7 +301,7 @@ impl Crontab {
             Err(why) => return rejected(&why),
         };
         self.replace(&self.own(&call.name), &call.fence.to_string(), None)?;
-        // Nothing drops this thread when its time is over.
+        // Check the deadline here, because a timeout cannot cancel this blocking thread.
         if Instant::now() >= deadline {
             return Ok(sent(
                 SendOutcome::Throttled,
@@ -314,7 +316,7 @@ impl Crontab {
         Ok(sent(SendOutcome::Applied, &file.name))
     }
 
-    /// An empty text removes the file.
+    /// Atomically replaces a file, or deletes it if `text` is empty.
     fn replace(&self, path: &Path, text: &str, old: Option<&Metadata>) -> io::Result<()> {
         let directory = File::open(path.parent().unwrap_or(path))?;
         let before = directory.metadata()?;
@@ -334,7 +336,8 @@ impl Crontab {
     }
 }
 
-/// Cron compares times of modification in whole seconds, and would miss the second change within one.
+/// Syncs the file, and ensures that its modification time advances by a whole second. Otherwise cron would miss a
+/// second change within the same second.
 fn sync_as_changed(file: &File, before: &Metadata) -> io::Result<()> {
     if file.metadata()?.mtime() <= before.mtime() {
         file.set_modified(before.modified()? + Duration::from_secs(1))?;
@@ -342,7 +345,8 @@ fn sync_as_changed(file: &File, before: &Metadata) -> io::Result<()> {
     file.sync_all()
 }
 
-/// One bad line makes cron ignore the whole file. The ranges of the fields were checked in the plan.
+/// Validates a job, because one bad line makes cron ignore the whole file. The plan has already checked the fields'
+/// ranges.
 fn checked(spec: &Json) -> Result<Spec, String> {
     let spec: Spec = spec.parse().map_err(|e| format!("spec: {e}"))?;
     if is_unknown(&spec.user) {

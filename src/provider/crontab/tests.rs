@@ -1,4 +1,5 @@
-//! Files that people have written or damaged. The contract itself is tested by the conformance kit.
+//! Tests the crontab provider with hand-written and damaged files. The conformance kit tests the general provider
+//! contract.
 
 use serde_json::{Value, json};
 
@@ -49,7 +50,7 @@ impl Host {
             .find(|job| job.spec.text().contains(command))
     }
 
-    /// `null` deletes.
+    /// Writes a job, or deletes it if `spec` is `null`.
     fn put(&mut self, name: &str, spec: Value, enabled: bool) -> Result<(), String> {
         self.fence += 1;
         let call = json!({"name": name, "delete": spec.is_null(), "spec": spec, "enabled": enabled, "fence": self.fence});
@@ -175,7 +176,7 @@ fn a_copy_is_a_duplicate_and_an_unfinished_file_is_nothing() {
 
 #[test]
 fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
-    // `None`: not listed. Otherwise whether the job runs.
+    // For each daemon, `None` means that the job is not listed, and `Some` says whether it runs.
     for (file, tail, mode, debian, cronie) in [
         ("backup.cron", "", 0o644, None, Some(true)),
         ("backup.rpmsave", "", 0o644, None, None),

@@ -1,7 +1,9 @@
-//! The jobs in the text of one file of `cron.d`, and that text with one job changed.
+//! Parses the jobs in one `cron.d` file, and edits a single job in its text. It does no I/O.
 //!
-//! Callers: `provider::crontab`. Pure. A managed line stands between two comments: with only one, deleting the line by hand
-//! would hand its marker to the next job. Invariant: an edit changes no other job of the file.
+//! A managed line is enclosed by two marker comments. With only one marker, deleting the line by hand would attach the
+//! marker to the next job.
+//!
+//! Invariant: an edit changes no other job in the file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -42,14 +44,14 @@ pub(super) struct Job {
     pub spec: Spec,
     pub enabled: bool,
     pub marker: Option<Marker>,
-    /// With its two comments.
+    /// The job's lines in the file, including its two marker comments.
     lines: RangeInclusive<usize>,
 }
 
 pub(super) struct Text {
     pub whole: String,
     pub jobs: Vec<Job>,
-    /// Why cron ignores all of it.
+    /// The reason why cron ignores the whole file, if it does.
     pub problem: Option<String>,
 }
 
@@ -81,7 +83,8 @@ fn block(lines: &[&str], at: usize) -> Option<(Marker, RangeInclusive<usize>)> {
 }
 
 impl Text {
-    /// A line without a marker is named by `file` and its content, so that its name does not depend on its neighbours.
+    /// Parses a cron file. A job without a marker is named after `file` and a hash of its line, so that other lines do
+    /// not affect its name.
     pub(super) fn read(file: &str, whole: String) -> Self {
         let lines: Vec<&str> = whole.split_terminator('\n').collect();
         let (mut jobs, mut problem, mut env, mut open) = (Vec::new(), None, BTreeMap::new(), None);
@@ -160,10 +163,11 @@ impl Text {
         self.others(name).next().is_some()
     }
 
-    /// The text in which the marker's job is `wanted` (its definition, and whether it is enabled), or is gone.
+    /// Returns the file's text with the marker's job set to `wanted` (its definition, and whether it is enabled), or
+    /// removed if `wanted` is `None`.
     ///
     /// # Errors
-    /// Why cron would not read that text as it is meant.
+    /// A message if cron would misread the job, or if the edit would affect other jobs.
     pub(super) fn edited(
         &self,
         file: &str,
@@ -173,7 +177,7 @@ impl Text {
         let name = &marker.name;
         let old = self.jobs.iter().find(|job| job.name == *name);
         let mut new = Vec::new();
-        // Alone in its file, a job owns the settings too, and only comments are kept.
+        // If the file has no other jobs, its variables are replaced too, and only its comments are kept.
         let is_alone = !self.has_others(name);
         if let Some((spec, enabled)) = wanted {
             if is_alone {

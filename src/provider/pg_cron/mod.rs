@@ -1,7 +1,9 @@
-//! The jobs of one role in pg_cron, through `psql`.
+//! Reads and writes one database role's pg_cron jobs through `psql`. The statements are in the `.sql` files in this
+//! directory.
 //!
-//! Callers: `provider::attempt`. The statements are in the `.sql` files beside this one.
-//! Invariants: the fence and the job change in one transaction; data reaches SQL only as base64, so nothing needs quoting.
+//! Invariants:
+//! 1. A job and its fencing token change in one transaction.
+//! 2. Data reaches SQL only as base64, so nothing needs quoting.
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
@@ -24,7 +26,7 @@ use punctual_wire::{Mutation, SendOutcome, SendResult};
 pub(super) struct PgCron {
     connection: String,
     psql: Option<PathBuf>,
-    /// Whether `cron.job_run_details` is evidence of runs; the default is yes.
+    /// Whether to read the run history from `cron.job_run_details`. The default is true.
     run_history: Option<bool>,
     #[serde(skip)]
     has_table: OnceCell<()>,
@@ -54,18 +56,18 @@ impl PgCron {
         let mut child = Command::new(self.psql.as_deref().unwrap_or("psql".as_ref()))
             .args(["--no-psqlrc", "--no-password", "--quiet", "--no-align", "--tuples-only"])
             .args(["--set=ON_ERROR_STOP=1", "--set=VERBOSITY=verbose", "--set=SHOW_CONTEXT=never", "--dbname", &self.connection])
-            // A standby would show the past.
+            // Connect only to the primary, because a standby could return stale data.
             .envs([("PGTARGETSESSIONATTRS", "read-write"), ("PGCLIENTENCODING", "UTF8"), ("PGAPPNAME", "punctual")])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // Ctrl-C drains this process, and must not break a call off.
+            // Use a separate process group, so that Ctrl-C drains the worker without interrupting `psql`.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
             .map_err(|e| format!("psql cannot be started: {e}; install PostgreSQL's client, or set psql in the configuration"))?;
         if let Some(mut stdin) = child.stdin.take() {
-            // If it has ended already, its output says why.
+            // Ignore a write error: if `psql` has already exited, its output says why.
             let _ended = stdin.write_all(script.as_bytes()).await;
         }
         child
@@ -118,7 +120,7 @@ impl Adapter for PgCron {
 
     fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult> {
         Box::pin(async move {
-            // 0 would mean no limit.
+            // Use at least 1 ms, because PostgreSQL treats a timeout of 0 as no limit.
             let left = deadline.duration_since(Instant::now()).as_millis().max(1);
             let script = include_str!("write.sql").replace("$left_ms", &left.to_string());
             match self.psql(&script, &json!(call)).await {
