@@ -1,8 +1,9 @@
-//! Linearizable read barriers.
+//! Implements linearizable read barriers. One round trip to a majority gives many concurrent readers the log index that
+//! they must wait for.
 //!
-//! Purpose: confirm with a majority, once for many readers, up to which index a read must be applied.
-//! Callers: [`super::node`](super).
-//! Invariants: a reader is served by a round that began after it asked; one round is under way at a time.
+//! Invariants:
+//! 1. A reader is only served by a round that began after its request.
+//! 2. Only one round runs at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ type Answer = Result<u64, BarrierError>;
 /// Pause before a round is tried again while no leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// The way to ask. Clones share it.
+/// Handle for requesting a read barrier. Clones share the same background task.
 #[derive(Clone)]
 pub(super) struct Barrier {
     ask: mpsc::UnboundedSender<oneshot::Sender<Answer>>,
@@ -39,7 +40,7 @@ impl Barrier {
     }
 }
 
-/// Starts the task that runs rounds.
+/// Starts the task that serves read barrier requests in batches.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> (Barrier, TaskHandle) {
     let (ask, mut asked) = mpsc::unbounded_channel::<oneshot::Sender<Answer>>();
     let weak = Arc::downgrade(shared);

@@ -1,8 +1,7 @@
-//! A revision counter that tasks can wait on.
+//! Provides a revision counter that tasks can wait on. It replaces tokio's watch channel, whose random wake order would
+//! make the simulation non-deterministic.
 //!
-//! Purpose: a deterministic stand-in for a watch channel, whose wake order in tokio is drawn from an unseeded source.
-//! Callers: `raft`; `leader` and `node` for their own revisions.
-//! Invariants: a waiter that asks for more than it has seen is never left asleep; waiters wake in the order they came.
+//! Invariant: waiters never miss an increase, and wake in order of arrival.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -24,13 +23,12 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// The present revision.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.inner.lock().revision
     }
 
-    /// Raises the revision by one and wakes everybody.
+    /// Increments the revision and wakes all waiters.
     pub fn bump(&self) {
         let waiters = {
             let mut inner = self.inner.lock();

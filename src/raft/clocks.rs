@@ -1,11 +1,9 @@
-//! What the other nodes say of themselves: their wall clocks, the feature level that they read, digests of their state.
+//! Polls every other member once a second for its wall clock, supported feature level and state digests. The results
+//! are used to check the leader's clock, raise the feature level, detect divergence and export metrics.
 //!
-//! Purpose: ask every other member once a second and keep the last answers, as evidence for the leader's clock and for
-//! raising the cluster's feature level, and as figures for operators. Callers: [`super::node`](super) starts it; read through
-//! [`Consensus::peer_clocks`](super::Consensus::peer_clocks).
 //! Invariants:
-//! 1. A measurement is tied to this node's monotonic clock, so it stays true when this node's wall clock leaps.
-//! 2. At most one measurement a member is kept, and only of members; an old one says how old it is.
+//! 1. A measurement is tied to this node's monotonic clock, so it stays valid if this node's wall clock jumps.
+//! 2. Only the latest measurement of each current member is kept, together with its time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,24 +21,24 @@ use punctual_base::rt::TaskHandle;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_state::digest::Digest;
 
-/// Pause between rounds.
+/// Interval between polls.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long an answer may take; a slower one says too little.
+/// Timeout of a poll. A slower response would be too imprecise a clock reading.
 const DEADLINE: Duration = Duration::from_millis(500);
 
-/// What another node's wall clock showed, and what it reads.
+/// Another node's wall clock reading and supported feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerClock {
     pub node: u64,
-    /// What it showed.
+    /// The other node's wall clock time.
     pub wall: Timestamp,
-    /// When, on this node's monotonic clock.
+    /// When the reading was taken, on this node's monotonic clock.
     pub at: Millis,
     /// How far off `at` may be, either way.
     pub uncertainty: Millis,
-    /// The highest feature level that it reads.
+    /// The highest feature level that the node supports.
     pub reads: u16,
-    /// Whether its state is another one than this node's; `None`: they have no digest of the same place.
+    /// Whether the node's state differs from this node's, or `None` if they have no comparable digests.
     pub differs: Option<bool>,
 }
 
@@ -53,7 +51,7 @@ impl PeerClock {
         expected.saturating_sub(wall.millis())
     }
 
-    /// How long ago it was measured, at monotonic `now`.
+    /// The measurement's age at monotonic time `now`.
     #[must_use]
     pub fn age(&self, now: Millis) -> Millis {
         Millis(now.0.saturating_sub(self.at.0))
@@ -86,7 +84,7 @@ impl Clocks {
     }
 }
 
-/// Starts the task.
+/// Starts the task that polls the other members.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     let weak = Arc::downgrade(shared);
     let task = async move {
@@ -131,7 +129,8 @@ async fn round<R: NodeRuntime>(shared: &Shared<R>) {
     }
 }
 
-/// Says once when a clock goes off, and once when it is right again. `off`: those told of.
+/// Logs once when a member's clock exceeds the skew limit, and once when it recovers. `off` holds the nodes already
+/// logged.
 fn tell<R: NodeRuntime>(shared: &Shared<R>, off: &mut BTreeSet<u64>) {
     let clock = shared.rt.clock();
     let (wall, now) = (clock.wall(), clock.monotonic());
@@ -154,7 +153,7 @@ fn tell<R: NodeRuntime>(shared: &Shared<R>, off: &mut BTreeSet<u64>) {
     }
 }
 
-/// Asks one node. Its answer also says what it remembers of this node's log, which must still be there.
+/// Polls one node. The response also says how far this node's log once reached; if it has shrunk, this node stops.
 pub(super) async fn ask<R: NodeRuntime>(
     shared: &Shared<R>,
     node: u64,
@@ -184,7 +183,7 @@ pub(super) async fn ask<R: NodeRuntime>(
         node,
         wall: Timestamp::from_millis(wall),
         at: Millis(sent.0.saturating_add(took / 2)),
-        // Half the way there and back, and what whole milliseconds cut off.
+        // Half the round trip, plus one millisecond for rounding.
         uncertainty: Millis(took / 2 + 1),
         reads,
         differs: divergence::differs(&shared.machine.digests(), &digests),

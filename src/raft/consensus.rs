@@ -1,9 +1,8 @@
-//! [`Consensus`] and [`Forward`] of a running node.
+//! Implements [`Consensus`] and [`RequestForwarder`] for [`RaftNode`], including membership changes.
 //!
-//! Purpose: the outward face of [`RaftNode`]; members change here.
-//! Callers: `leader`, `node`, `api`.
-//! Invariants: a learner votes only after this node has seen that it holds everything committed at the time of the call;
-//! no change leaves voters of which a majority is silent.
+//! Invariants:
+//! 1. A learner becomes a voter only once it has every entry that was committed when the promotion was requested.
+//! 2. A change is rejected unless a majority of the resulting voters responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,9 +26,9 @@ use super::{
 use punctual_base::fault::Fault;
 use punctual_store::log::LogRecord;
 
-/// How long a node that is to be added may take to answer.
+/// Handshake timeout for a node that is being added.
 const GREET: Duration = Duration::from_secs(3);
-/// Largest forwarded request or answer.
+/// Maximum size of a forwarded request or response.
 const FORWARD_BYTES_MAX: usize = 8 * 1024 * 1024 + 64 * 1024;
 
 impl<R: NodeRuntime> Shared<R> {
@@ -53,8 +52,8 @@ impl<R: NodeRuntime> Shared<R> {
         }
     }
 
-    /// Resolves when node `leader` has not been heard as the leader for so long that others have elected one. A machine
-    /// that vanished, or is stopped, breaks no connection: without this, callers would wait for their whole deadline.
+    /// Resolves when `leader` has been silent for long enough to have been replaced. A crashed or frozen machine closes
+    /// no connections, so forwarded requests would otherwise wait for their whole deadline.
     async fn silence_of(&self, leader: u64) {
         let allowed = self.settings.leader_silence();
         let asked = tokio::time::Instant::now();
@@ -86,7 +85,8 @@ impl<R: NodeRuntime> Shared<R> {
         }
     }
 
-    /// Waits until the status shows members at least as new as entry `id`: the answer to a change may come first.
+    /// Waits until the status includes the membership of entry `id`. A membership change can return before the status
+    /// is updated.
     async fn shown(&self, id: &EntryId) {
         let mut watching = self.raft.metrics();
         while watching
@@ -104,7 +104,8 @@ impl<R: NodeRuntime> Shared<R> {
 }
 
 impl<R: NodeRuntime> Shared<R> {
-    /// Ends a change from one set of voters to another that is half done. Those who voted only before it leave.
+    /// Completes an interrupted membership change (joint consensus). Nodes that are only in the old voter set are
+    /// removed.
     pub(super) async fn settle_members(&self) -> Result<(), MembershipError> {
         let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.change(nothing_more, false).await
@@ -129,7 +130,7 @@ fn refusal<R: NodeRuntime>(
     }
 }
 
-/// Refuses voters of which no majority answers now. The change itself could not be decided, and nothing after it.
+/// Fails unless a majority of `voters` responds now. Otherwise, neither the change nor any later entry could commit.
 pub(super) async fn check_majority<R: NodeRuntime>(
     shared: &Shared<R>,
     voters: &BTreeMap<u64, NodeAddress>,
@@ -139,7 +140,7 @@ pub(super) async fn check_majority<R: NodeRuntime>(
         (!answers).then(|| id.to_string())
     };
     let mut silent = Vec::new();
-    // A link to a node that was down pauses between tries: a node that is back is heard only after that pause.
+    // Try twice. A node that has just restarted is reachable only after the connection's reconnect backoff.
     for pause in [None, Some(crate::net::PAUSE_MAX)] {
         if let Some(pause) = pause {
             tokio::time::sleep(pause).await;
@@ -173,7 +174,7 @@ pub(super) async fn add_learner<R: NodeRuntime>(
         }
         None => {}
     }
-    // Found out now, and not by a learner that never catches up.
+    // Check the connection now, rather than adding a learner that never catches up.
     if let Err(error) = shared.transport.greet(id, &address, GREET).await {
         let why = format!(
             "node {id} cannot be added ({error}); start it empty, with --join and a node_id that was never used"
@@ -279,7 +280,7 @@ pub(super) async fn remove<R: NodeRuntime>(
     Ok(())
 }
 
-/// The voter with the most of this leader's log, besides the leader.
+/// The other voter whose log is most up to date.
 fn successor(status: &ConsensusStatus) -> Option<u64> {
     let others = status
         .members

@@ -1,15 +1,15 @@
-//! Replacing a leader sooner than the library would: at once when its process has ended, else when its lease has.
+//! Detects a failed leader and starts an election sooner than openraft would.
 //!
-//! Purpose: a process that ends closes its connections, and its machine refuses new ones. Followers see that within a
-//! millisecond; of a machine that vanishes they notice only the silence, and the library would wait for a drawn time-out on top
-//! of the lease. Callers: [`super::node`] starts it.
+//! When the leader's process exits, its connections close and its machine refuses new ones. Followers notice within a
+//! millisecond. If its machine disappears, followers act as soon as the leader's lease ends, where openraft would add a
+//! random timeout.
+//!
 //! Invariants:
-//! 1. This is about time only. Votes are asked for, given and counted as always, and no read relies on a leader's lease.
-//! 2. A leader that lives is replaced only if the network tells a majority that it has ended, or they have not heard
-//!    it for a whole lease: it refuses the pre-vote, and
-//!    so does everybody who was not told.
-//! 3. A network that tells so falsely costs one election in [`RaftSettings::early_election_pause`] at most: a node acts once
-//!    a term, and not again before it has been told of nothing for that long.
+//! 1. This only affects timing. Voting works as usual, and no read relies on a leader's lease.
+//! 2. A live leader is replaced only if a majority sees it as exited, or hears nothing from it for a whole lease. The
+//!    leader and all other nodes reject the pre-vote.
+//! 3. False exit signals cause at most one election per [`RaftSettings::early_election_pause`]. A node acts once per
+//!    term, and only if it has had no signal for that long.
 //!
 //! [`RaftSettings::early_election_pause`]: super::settings::RaftSettings::early_election_pause
 
@@ -25,11 +25,11 @@ use super::runtime::NodeRuntime;
 use super::{ConsensusStatus, Role};
 use punctual_base::rt::TaskHandle;
 
-/// Starts the task.
+/// Starts the task that watches the leader.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     let weak = Arc::downgrade(shared);
     let task = async move {
-        // The term in which this node was told last, and when.
+        // The term and time of the last signal that the leader had exited.
         let mut told: Option<(u64, Instant)> = None;
         loop {
             let Some(shared) = weak.upgrade() else {
@@ -65,14 +65,15 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     shared.rt.spawn("raft-detector", Box::pin(task))
 }
 
-/// Why a leader is taken for dead.
+/// The reason why a leader is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sign {
     Ended,
     Silent,
 }
 
-/// Stands for election once in each silence that outlasts the leader's lease. Returns when the node is gone.
+/// Starts an election once each time that the leader is silent for longer than its lease. Returns when this node is
+/// dropped.
 async fn watch_silence<R: NodeRuntime>(weak: &Weak<Shared<R>>, status: &ConsensusStatus) {
     let (mut watched_since, mut stood_for) = (Instant::now(), None);
     while let Some(shared) = weak.upgrade() {
@@ -89,14 +90,14 @@ async fn watch_silence<R: NodeRuntime>(weak: &Weak<Shared<R>>, status: &Consensu
         let beat = settings.heartbeat_deadline();
         drop(shared);
         tokio::time::sleep_until(lease_end).await;
-        // This node stood still itself: what the leader said meanwhile has not been read yet.
+        // This node was stalled itself, so allow time to read heartbeats that arrived meanwhile.
         if lease_end.elapsed() > beat {
             tokio::time::sleep(beat).await;
         }
     }
 }
 
-/// Stands for election when it is this node's turn to follow the leader that `status` names.
+/// Waits for this node's turn, then starts an election to replace the leader in `status`.
 async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, sign: Sign) {
     let (told, heard) = (Instant::now(), *shared.heard.lock());
     let Some(leader) = status.leader else {
@@ -114,15 +115,16 @@ async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, s
             "the leader has stopped sending heartbeats"
         ),
     }
-    // By number, so that two do not stand at once. Who lacks an entry, or asks somebody who has not been told yet, is refused,
-    // which changes nothing: the next one stands, and so on in rounds, until the ordinary time-out is near.
+    // Voters take turns by id, to avoid split votes. A candidate fails harmlessly if its log is behind or the others
+    // have not noticed the failure yet. The next one then tries, round after round, until the ordinary election timeout
+    // is near.
     let others = status.members.voters.keys().filter(|id| **id != leader);
     let others: Vec<u64> = others.copied().collect();
     let mut turn = others.iter().take_while(|id| **id != shared.id).count();
     let patience = Duration::from_millis(shared.settings.election_min_ms);
     while told.elapsed() < patience && shared.metrics().vote == metrics.vote {
-        // Again and again: what the leader sent last may be read after its end was seen, and renews its lease. The library ends
-        // a lease early only for a leader that hands over; to whom matters only to that node.
+        // openraft ends a leader's lease early only on a leadership transfer, so simulate one; its target matters only
+        // to the target node. Repeat it, because a message from the dead leader that is read late renews the lease.
         let handed_over = TransferLeaderRequest::new(metrics.vote, leader, None);
         let goes_on = match sign {
             Sign::Ended => shared

@@ -1,8 +1,7 @@
-//! Whether this node's state is that of the others.
+//! Compares state digests to detect that this node's state has diverged from the other nodes'.
 //!
-//! Callers: [`super::clocks`], whose answers bring the digests. Invariant: a node stops only when a majority of the voters,
-//! asked at their own addresses, have one and the same other digest. So a leader is judged like everybody, and a majority
-//! always goes on.
+//! Invariant: a node stops only if a majority of the voters, contacted at their own addresses, agree on a different
+//! digest. So the leader is checked like any other node, and a majority always keeps running.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ fn counterpart(own: &Digest, theirs: &[Digest]) -> Option<u64> {
     theirs.iter().find(same_place).map(|other| other.sum)
 }
 
-/// `None`: there is nothing to compare.
+/// Whether any digests with the same index and scope differ, or `None` if there are none to compare.
 pub(super) fn differs(own: &[Digest], theirs: &[Digest]) -> Option<bool> {
     own.iter()
         .filter_map(|own| Some(counterpart(own, theirs)? != own.sum))
@@ -63,7 +62,8 @@ mod tests {
                 sum,
             }]
         };
-        // Node 1 has sum 1 at index 9. How many vote; index and sum of nodes 2, 3 …; whether node 1 stops.
+        // Node 1 has checksum 1 at index 9. Columns: number of voters, (index, checksum) of each other node, whether
+        // node 1 stops.
         for (voters, others, stops) in [
             (3, vec![(9, 1), (9, 1)], false),
             (3, vec![(9, 2), (9, 2)], true),

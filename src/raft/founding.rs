@@ -1,8 +1,10 @@
-//! Empty nodes found a cluster, when all of them have said that they are empty.
+//! Forms a new cluster once all initial nodes have reported that they are empty.
 //!
-//! Purpose: a majority would be enough for Raft. But two machines of three that lost their disks would then found a second
-//! cluster while the third, which has all the data, is away. Callers: `node`, the simulation.
-//! Invariant: only the founder with the smallest id founds, so there is one list of members even if the configurations differ.
+//! Raft would only need a majority. But then two of three nodes that lost their disks could form a second cluster while
+//! the third, which has all the data, is down.
+//!
+//! Invariant: only the node with the smallest id initialises the cluster, so there is one member list even if
+//! configurations differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,11 +17,12 @@ use super::{NodeAddress, clocks};
 use punctual_store::log::witness::Witnessed;
 
 const PAUSE: Duration = Duration::from_millis(50);
-/// Rounds between two lines in the log.
+/// Number of polling rounds between two log messages.
 const TELL_EVERY: u32 = 40;
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Returns when this node has a log, or has stopped. The others must be able to call it meanwhile.
+    /// Forms a cluster with `founders`. Returns once this node has a log or has stopped. Its peer listener must already
+    /// be running.
     pub async fn found_with(&self, founders: BTreeMap<u64, NodeAddress>) {
         let shared = &self.shared;
         let is_first = founders.keys().next() == Some(&shared.id);

@@ -1,11 +1,10 @@
-//! An image that another node is sending.
+//! Receives a snapshot from another node in chunks, checks them, and hands the result to Raft.
 //!
-//! Purpose: put the pieces of a snapshot together, check them, and hand the image to Raft.
-//! Callers: [`super::server`](super).
 //! Invariants:
-//! 1. One transfer at a time: a new one drops the last.
-//! 2. Pieces arrive in order, each with a checksum, the last one perhaps again; anything else ends the transfer.
-//! 3. Memory is one piece; the rest is in the staging place. A transfer that is silent for too long is dropped.
+//! 1. Only one transfer runs at a time. Accepting a new one discards the previous one.
+//! 2. Chunks arrive in order, each with a checksum. The latest chunk may be repeated. Anything else ends the transfer.
+//! 3. Only one chunk is in memory, and the rest is in the staging area. A transfer that is idle for too long is
+//!    discarded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use punctual_base::rt::TaskHandle;
 use punctual_store::Staging;
 use punctual_store::log::{LogVote, Position};
 
-/// How long apply may stand still before an installation goes ahead without it.
+/// If the state machine makes no progress for this long, a snapshot is installed without waiting for it.
 const STALL: Duration = Duration::from_secs(1);
 
 struct Transfer {
@@ -34,14 +33,14 @@ struct Transfer {
     vote: LogVote,
     meta: ImageMeta,
     files: Vec<(String, u64)>,
-    /// File being received and how much of it is here.
+    /// Index of the file being received. `received` counts its bytes so far.
     file: usize,
     received: u64,
     staging: Box<dyn Staging>,
     touched: tokio::time::Instant,
 }
 
-/// The transfer under way, if any.
+/// Receives snapshots, one transfer at a time.
 pub(super) struct Incoming<R: NodeRuntime> {
     shared: Arc<Shared<R>>,
     current: Mutex<Option<Transfer>>,
@@ -63,7 +62,7 @@ fn meta_of(
     })
 }
 
-/// Drops a transfer that has gone silent, so that its staging place does not fill the disk.
+/// Starts a task that discards idle transfers, so that their staged files do not fill the disk.
 pub(super) fn sweep<R: NodeRuntime>(incoming: &Arc<Incoming<R>>) -> TaskHandle {
     let pause = incoming.shared.settings.snapshot_idle();
     let weak = Arc::downgrade(incoming);
@@ -108,7 +107,7 @@ impl<R: NodeRuntime> Incoming<R> {
         if busy {
             return Reply::Failed("another snapshot is being received".into());
         }
-        // Dropped before the new staging place is made: there is only one.
+        // Drop the old transfer first, because there is only one staging area.
         *self.current.lock() = None;
         let opened = meta_of(last, membership)
             .and_then(|meta| R::blocking(|| self.shared.machine.stage()).map(|s| (meta, s)));
@@ -198,9 +197,9 @@ impl<R: NodeRuntime> Incoming<R> {
         }
     }
 
-    /// Waits for committed entries to be applied, as long as any are: the library panics when an image replaces the log
-    /// under an apply that is about to start. Entries that conflict with a new leader's log cannot be applied before the
-    /// image is in, so standing still ends the wait.
+    /// Waits for committed entries to be applied, because openraft panics if a snapshot replaces entries that it is
+    /// about to apply. Stops waiting if there is no progress: entries that conflict with a new leader's log cannot be
+    /// applied before the snapshot.
     async fn drain(&self) {
         let applied = || self.shared.machine.applied().position;
         let mut before = applied();
@@ -227,7 +226,7 @@ impl<R: NodeRuntime> Incoming<R> {
 fn accept(transfer: &mut Transfer, file: usize, offset: u64, bytes: &Bytes) -> Result<(), Fault> {
     let end = offset.saturating_add(bytes.len() as u64);
     if (file, end) == (transfer.file, transfer.received) && !bytes.is_empty() {
-        // Its answer was lost.
+        // The sender repeated the last chunk because our response was lost.
         return Ok(());
     }
     skip_finished(transfer)?;
@@ -247,7 +246,7 @@ fn accept(transfer: &mut Transfer, file: usize, offset: u64, bytes: &Bytes) -> R
     Ok(())
 }
 
-/// Moves on from files that are complete; an empty file is made on the way.
+/// Advances past completely received files, creating any that are empty.
 fn skip_finished(transfer: &mut Transfer) -> Result<(), Fault> {
     while let Some((name, len)) = transfer.files.get(transfer.file) {
         if transfer.received < *len {

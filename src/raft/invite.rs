@@ -1,9 +1,10 @@
-//! Tells an empty node at a silent voter's address where the cluster is.
+//! Sends the members' addresses to an empty node that runs at an unresponsive voter's address.
 //!
-//! A node that joined with `join = true` has no `[[peers]]`. If it loses its disk, it knows no member that it could ask for
-//! its old place. So the leader sends the members' addresses to the address of each voter that does not respond. A node that
-//! receives them continues as a founding node would: see [`super::replace`].
-//! Callers: `node`. An invitation changes no membership, so a stale or repeated one is harmless.
+//! A node that joined with `join = true` has no `[[peers]]`. If it loses its disk, it knows no member to contact. So
+//! the leader sends an invitation to each voter that does not respond, and the receiver continues as described in
+//! [`super::replace`].
+//!
+//! An invitation changes no membership, so a stale or repeated one is harmless.
 
 use std::time::Duration;
 
@@ -18,12 +19,12 @@ use super::transport::Lane;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What an empty node needs in order to replace a voter.
+/// The information that an empty node needs to replace a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     /// The voter that does not respond.
     pub voter: u64,
-    /// That voter's peer address, at which the invitation arrived.
+    /// The unresponsive voter's peer address, to which the invitation was sent.
     pub peer: String,
     /// The peer addresses of the other voters.
     pub others: Vec<String>,

@@ -1,7 +1,7 @@
-//! With `auto_join`, the leader adds a node that asks for a place and whose `node_id` no voter has.
+//! Implements `auto_join`: the leader adds a node that asks to join with a `node_id` that no voter has.
 //!
-//! Callers: [`super::replace::step`], for each request of the new node. As there, the leader keeps nothing between two
-//! requests, so any leader can continue. The handshake has already checked the peer secret, and rejected removed nodes.
+//! The leader keeps no state between the node's requests, so any leader can continue. The handshake has already checked
+//! the peer secret, and rejected removed nodes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::replace::{Progress, answers, namesakes, wait_until_caught_up};
 use super::runtime::NodeRuntime;
 use super::{MembershipError, NodeAddress};
 
-/// As many as `[[peers]]` may list.
+/// Maximum number of voters, the same as the limit for `[[peers]]`.
 const VOTERS_MAX: usize = 9;
 
 /// Makes node `id` a learner, or a voter once it is a learner that has caught up.

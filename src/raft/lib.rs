@@ -1,13 +1,12 @@
-//! Consensus: the replicated log, who leads, who belongs to the cluster.
+//! Provides the replicated log, leader election and cluster membership. It wraps openraft behind the [`Consensus`]
+//! trait, so that other server crates use no openraft types.
 //!
-//! Purpose: hide openraft behind [`Consensus`]; nothing outside this module names an openraft type.
-//! Callers: `leader` (propose, read barrier, status), `node` (start, membership, drain), `api` (forward).
 //! Invariants:
-//! 1. A proposal that resolves to [`Committed`] is synced on a majority and applied on this node.
-//! 2. A proposal that resolves to [`ProposeError::NotLeader`] or [`ProposeError::Overloaded`] is in no log and never
-//!    will be. [`ProposeError::Unknown`] and [`ProposeError::Stopped`] promise nothing: it may still commit.
-//! 3. The order in which calls of [`Consensus::propose`] are made by one task is their order in the log.
-//! 4. [`Consensus::changed`] never misses a change: it compares revisions, it does not wait for an edge.
+//! 1. A proposal that resolves to [`CommittedProposal`] is synced on a majority and applied on this node.
+//! 2. A proposal that fails with [`ProposeError::NotLeader`] or [`ProposeError::Overloaded`] is in no log and never
+//!    will be. After [`ProposeError::Unknown`] or [`ProposeError::Stopped`], it may still commit.
+//! 3. One task's calls of [`Consensus::propose`] appear in the log in the same order.
+//! 4. [`Consensus::changed`] never misses a change, because it compares revisions rather than waiting for an event.
 
 #![cfg_attr(
     test,
@@ -86,28 +85,28 @@ pub use types::sole_member;
 /// A proposal that is committed and applied on this node.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// Where it stands in the log.
+    /// The entry's position in the log.
     pub position: Position,
-    /// What apply answered (the outcomes of a batch).
+    /// The state machine's result: the outcomes of the entry's commands.
     pub answer: EntryAnswer,
 }
 
-/// Why a proposal has no answer.
+/// The reason why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node does not lead in the given term (or has lost contact with its majority). Nothing was appended.
     #[error("this node is not the leader in this Raft term")]
     NotLeader {
-        /// Who leads, as far as this node knows.
+        /// The current leader, if this node knows it.
         leader: Option<u64>,
     },
     /// Too many proposals or bytes are in flight. Nothing was appended; try again after some commit.
     #[error("too many writes are waiting to be committed")]
     Overloaded,
-    /// It was appended, then leadership was lost: it may or may not commit, now or later.
+    /// Leadership was lost after the entry was appended. It may or may not commit, now or later.
     #[error("leadership was lost after the write was appended to the log; its outcome is unknown")]
     Unknown,
-    /// This node is stopping. The fate of what was in flight is unknown.
+    /// This node is stopping. Proposals in flight may or may not commit.
     #[error("the node is stopping")]
     Stopped,
 }
@@ -117,11 +116,11 @@ pub enum ProposeError {
 pub struct NodeAddress {
     /// Host and port of its peer listener.
     pub peer: String,
-    /// Base URL of its API, as told to clients.
+    /// Base URL of the node's API, as advertised to clients.
     pub api: String,
 }
 
-/// What a node does in the cluster at the moment.
+/// A node's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     /// Receives the log, does not vote.
@@ -140,11 +139,11 @@ pub enum Role {
 /// The members of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Index of the entry that set them; `None` before the cluster exists.
+    /// Log index of the entry that set this membership, or `None` before the cluster exists.
     pub index: Option<u64>,
-    /// Who votes. While a change is under way, the union of old and new.
+    /// Voting members. During a membership change, this includes both the old and the new voters.
     pub voters: BTreeMap<u64, NodeAddress>,
-    /// Who receives the log without a vote.
+    /// Non-voting members, which only receive the log.
     pub learners: BTreeMap<u64, NodeAddress>,
     /// Whether a change from one set of voters to another is under way (joint consensus).
     pub joint: bool,
@@ -155,12 +154,12 @@ pub struct Members {
 pub struct ConsensusStatus {
     /// Counts changes of role, term, leader, members and `running`; pass it to [`Consensus::changed`].
     pub revision: u64,
-    /// This node.
+    /// This node's id.
     pub id: u64,
     /// Current term of this node.
     pub term: u64,
     pub role: Role,
-    /// Who leads, as far as this node knows.
+    /// The current leader, if this node knows it.
     pub leader: Option<u64>,
     /// Last index in this node's log.
     pub last_log: Option<u64>,
@@ -170,11 +169,11 @@ pub struct ConsensusStatus {
     pub applied: Option<u64>,
     /// Last index of the snapshot kept for sending.
     pub snapshot: Option<u64>,
-    /// Milliseconds since that snapshot was first seen here; `None` without one.
+    /// Milliseconds since this node first saw its current snapshot, or `None` if it has none.
     pub snapshot_age_ms: Option<u64>,
     /// Last index purged from the log.
     pub purged: Option<u64>,
-    /// Bytes of the log that this node holds, a moment ago.
+    /// Size of this node's log in bytes, as last measured.
     pub log_bytes: u64,
     /// Members as of the last entry in this node's log (committed or not, as Raft demands).
     pub members: Members,
@@ -182,7 +181,8 @@ pub struct ConsensusStatus {
     pub replicated: BTreeMap<u64, Option<u64>>,
     /// `false` once Raft has stopped by an error: the process must end.
     pub running: bool,
-    /// Milliseconds since a majority last confirmed this leader; `None` elsewhere or before the first time.
+    /// Milliseconds since a majority last acknowledged this leader. `None` on other nodes, and before the first
+    /// acknowledgement.
     pub quorum_ack_age_ms: Option<u64>,
     /// Whether this node has applied everything that it may have served before its last restart. No read is served
     /// before.
@@ -220,9 +220,9 @@ pub struct RemoteLeader {
 pub trait Consensus: Send + Sync + 'static {
     /// Proposes an encoded batch, if this node leads in `term` at the moment of appending.
     ///
-    /// The proposal takes its place in the log when the call is made, not when the future is first polled: calls of
-    /// one task are appended in order. Resolves once the entry is committed and applied here. `payload` is at most
-    /// 1 MiB; a larger one is refused as [`ProposeError::Overloaded`].
+    /// The proposal is queued by the call itself, not when the future is first polled, so one task's proposals are
+    /// appended in order. Resolves once the entry is committed and applied here. A `payload` over 1 MiB is rejected as
+    /// [`ProposeError::Overloaded`].
     fn propose(
         &self,
         term: u64,
@@ -233,7 +233,7 @@ pub trait Consensus: Send + Sync + 'static {
     /// call, once this node has applied it. Concurrent calls share one round. A follower asks the leader.
     fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>>;
 
-    /// The local view.
+    /// This node's current view of the cluster.
     fn status(&self) -> ConsensusStatus;
 
     /// The leader, if it is another node. Much cheaper than [`Self::status`] on a real node.
@@ -252,7 +252,8 @@ pub trait Consensus: Send + Sync + 'static {
     /// Resolves to the applied index once it is at least `index`.
     fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>>;
 
-    /// Applied entries from index `from` on, until they add up to `bytes`; from the first one held if that is purged. Blocks.
+    /// Reads applied entries from index `from`, up to about `bytes` in total. If `from` was purged, starts at the
+    /// oldest remaining entry. Blocks on the disk.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -260,15 +261,16 @@ pub trait Consensus: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// The other members' wall clocks as measured last, by node; the newest at most seconds old when they answer.
+    /// The latest clock reading of each other member. For a reachable member, it is at most a few seconds old.
     fn peer_clocks(&self) -> Vec<PeerClock>;
 
-    /// The highest feature level that this node reads.
+    /// The highest feature level that this node supports.
     fn reads(&self) -> u16 {
         punctual_base::record::level()
     }
 
-    /// Whether this node is no member, or follows a leader that has fallen silent. Raft names that leader until it hears of another.
+    /// Whether this node is not a member, or its leader has gone silent. The status still names that leader until
+    /// another is known.
     fn is_left_out(&self) -> bool {
         false
     }
@@ -280,7 +282,8 @@ pub trait Consensus: Send + Sync + 'static {
         address: NodeAddress,
     ) -> BoxFuture<'static, Result<(), MembershipError>>;
 
-    /// Makes a learner a voter, once it has the log up to what is committed now. A silent voter of its name leaves in the same change.
+    /// Makes a learner a voter, if it has all committed entries. The same change removes an unresponsive voter with the
+    /// same `node_id`.
     fn promote(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>>;
 
     /// Removes a voter or learner, dead or alive. Its id is never used again. Removing an absent one changes nothing.
@@ -299,8 +302,8 @@ pub trait Consensus: Send + Sync + 'static {
 
 /// Requests from one node's API to another's, over the peer network; their content is opaque to `raft`.
 pub trait Forward: Send + Sync + 'static {
-    /// Sends `request` to node `to` and waits up to `deadline` for the answer. Dropping the future tells the other side
-    /// (its handler's future is dropped too).
+    /// Sends `request` to node `to`, and waits up to `deadline` for the response. Dropping the future cancels the
+    /// remote handler.
     fn forward(
         &self,
         to: u64,
@@ -309,8 +312,8 @@ pub trait Forward: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, ForwardError>>;
 }
 
-/// The receiving side of [`Forward`], given to `raft` at start.
+/// The receiving side of [`RequestForwarder`], passed in when the node starts.
 pub trait ForwardHandler: Send + Sync + 'static {
-    /// Answers `request` of node `from`. The future is dropped when the caller hangs up.
+    /// Handles a request from node `from`. The future is dropped if the sender cancels or disconnects.
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes>;
 }

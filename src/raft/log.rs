@@ -1,10 +1,9 @@
-//! The log store as the Raft library wants it.
+//! Adapts [`LogStore`] to openraft's log storage traits, without adding state.
 //!
-//! Purpose: adapt [`LogStore`] without adding state of its own.
-//! Callers: the Raft library.
-//! Invariants: order is that of the calls; nothing is acknowledged before the store says it is synced; what is applied is
-//! never truncated; reads are bounded by bytes wherever the library allows (the whole-range read is cut for apply and
-//! replication).
+//! Invariants:
+//! 1. Writes happen in call order, and none is acknowledged before the store has synced it.
+//! 2. Applied entries are never truncated.
+//! 3. Reads are limited in bytes wherever openraft allows it, which includes applying and replication.
 
 use std::fmt::Debug;
 use std::io;
@@ -28,13 +27,14 @@ use punctual_base::canary::planted;
 use punctual_state::machine::Machine;
 use punctual_store::log::{LogStore, LogWrite, Synced};
 
-/// Most bytes of entries in one read: bounds an append RPC and one step of apply.
+/// Maximum bytes of entries in one read. This limits the size of an append request, and of one batch for the state
+/// machine.
 pub(super) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024 - 64 * 1024;
 
-/// The adapter; clones share the store.
+/// openraft's interface to the log store. Clones share the store.
 pub(super) struct LogAdapter<R> {
     store: Arc<dyn LogStore>,
-    /// Whose applied entries no leader may replace.
+    /// Used to check that no applied entry is truncated.
     machine: Arc<dyn Machine>,
     stop: Stop,
     heartbeats: Heartbeats,
@@ -200,7 +200,7 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         let synced: Synced = Box::new(move |outcome| {
             callback.io_completed(outcome.map_err(|f| io_error(&f)));
         });
-        // A leader sends the entries while its own disk works, and no sync may hold up its heartbeats.
+        // A leader syncs in the background, so that it can replicate entries and send heartbeats meanwhile.
         let submitted = match self.heartbeats.are_sent() {
             true => self.store.submit(LogWrite::Append(records), synced),
             false => self
@@ -210,8 +210,8 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         submitted.map_err(|f| io_error(&f))
     }
 
-    // Truncate and purge need no sync of their own: they stand before the next vote or append in the one stream, so
-    // whatever is acknowledged later implies them.
+    // Truncate and purge need not wait for a sync. Writes are ordered, so the next synced vote or append makes them
+    // durable too.
     async fn truncate_after(&mut self, last: Option<EntryId>) -> io::Result<()> {
         let after = last.map(|id| id.index());
         if let Err(fault) = loss::check_truncation(self.machine.as_ref(), after) {

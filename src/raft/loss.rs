@@ -1,8 +1,7 @@
-//! What shows that a node, or the cluster, has lost what was committed; and what to tell people then.
+//! Detects the loss of committed entries, and builds the error messages for operators.
 //!
-//! Purpose: committed entries are never replaced. Where a log and a state contradict each other, or a leader wants to remove
-//! what is applied, somebody has lost data, and going on would let the nodes drift apart in silence.
-//! Callers: [`super::node`] at the start, [`super::log`] before each truncation, [`super::network`]; `node`.
+//! Raft never replaces committed entries. If the log contradicts the state, or a leader tries to remove applied
+//! entries, some node has lost data. Continuing would let the nodes diverge silently.
 
 use super::types::{stored_members, to_members};
 use punctual_base::canary::planted;
@@ -11,7 +10,7 @@ use punctual_state::machine::{Applied, Machine};
 use punctual_store::log::witness::{Loss, WAY_BACK};
 use punctual_store::log::{LogStatus, LogStore, LogWrite, Position};
 
-/// The voters besides node `id` in the state that goes to `applied`.
+/// Counts the voters other than node `id` in the applied membership.
 ///
 /// # Errors
 /// [`Fault::Corrupt`], [`Fault::UnknownFormat`].
@@ -20,7 +19,7 @@ pub fn other_voters(applied: &Applied, id: u64) -> Result<usize, Fault> {
     Ok(members.voters.keys().filter(|voter| **voter != id).count())
 }
 
-/// Why a node that cannot read its own state stops when others have it, with the way back.
+/// Builds the fatal error, with recovery instructions, for a node that cannot read its state while others have copies.
 #[must_use]
 pub fn unreadable(fault: &Fault) -> Fault {
     Fault::Lost(format!(
@@ -28,17 +27,17 @@ pub fn unreadable(fault: &Fault) -> Fault {
     ))
 }
 
-/// Compares the end of the state with the log, before anything builds on either. An older entry in the log is what a
-/// snapshot was to replace when the node died: it goes.
+/// Checks at startup that the last applied entry matches the log. An older entry at that index is left over from an
+/// interrupted snapshot installation, and is discarded.
 ///
 /// # Errors
-/// [`Fault::Lost`] when the log holds a newer entry there, or has forgotten its vote.
+/// [`Fault::Lost`] if the log has a newer entry at that index, or has lost its vote.
 pub(super) fn compare(log: &dyn LogStore, machine: &dyn Machine) -> Result<(), Fault> {
     let Some(applied) = machine.applied().position else {
         return Ok(());
     };
     let LogStatus { vote, purged, .. } = log.status()?;
-    // A node votes, durably, before it takes the first entry of a term.
+    // A node saves a term's vote before it accepts the term's first entry, so an older vote means data loss.
     if vote.map(|v| (v.term, v.leader)) < Some((applied.term, applied.leader)) {
         let what = format!(
             "the Raft log has no vote for term {}, although the stored state is from that term",
@@ -65,11 +64,11 @@ pub(super) fn compare(log: &dyn LogStore, machine: &dyn Machine) -> Result<(), F
     }
 }
 
-/// Compares the entry `theirs` of a leader with that of this node, which has applied it. The Raft library takes for equal
-/// what is committed.
+/// Checks that the leader's entry `theirs` matches the one that this node applied. openraft simply assumes that
+/// committed entries match.
 ///
 /// # Errors
-/// [`Fault::Lost`], with the way back.
+/// [`Fault::Lost`], with recovery instructions.
 pub(super) fn check_held(
     log: &dyn LogStore,
     applied: &Position,
@@ -84,10 +83,10 @@ pub(super) fn check_held(
     }
 }
 
-/// Refuses to remove entries that are applied.
+/// Rejects a truncation that would remove applied entries.
 ///
 /// # Errors
-/// [`Fault::Lost`], with the way back.
+/// [`Fault::Lost`], with recovery instructions.
 pub(super) fn check_truncation(machine: &dyn Machine, after: Option<u64>) -> Result<(), Fault> {
     match machine.applied().position {
         Some(applied) if after < Some(applied.index) && !planted("truncation_below_applied") => {
@@ -97,7 +96,7 @@ pub(super) fn check_truncation(machine: &dyn Machine, after: Option<u64>) -> Res
     }
 }
 
-/// Committed entries are never replaced, so somebody has lost some.
+/// Builds the error for a replaced committed entry, which means that other nodes have lost data.
 fn replaced(applied: &Position, by: Option<&Position>) -> Fault {
     let Position {
         term,

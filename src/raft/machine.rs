@@ -1,11 +1,10 @@
-//! The state machine as the Raft library wants it.
+//! Adapts [`Machine`] to openraft's state machine traits. It applies committed entries in batches of limited size, and
+//! builds and installs snapshots.
 //!
-//! Purpose: feed committed entries to a [`Machine`] in bounded pieces, and build and install images.
-//! Callers: the Raft library.
 //! Invariants:
-//! 1. A caller is answered only after the piece that holds its entry is applied.
-//! 2. An image names the position read from the image itself, never one from memory.
-//! 3. At most one image is kept for sending.
+//! 1. A proposer gets its response only after the batch with its entry is applied.
+//! 2. A snapshot's log position is read from the snapshot itself, never from memory.
+//! 3. At most one snapshot is kept for sending.
 
 use std::io;
 use std::marker::PhantomData;
@@ -30,20 +29,20 @@ use punctual_state::machine::{Applied, Machine};
 use punctual_store::log::{LogBody, LogRecord};
 use punctual_store::{Checkpoint, Staging};
 
-/// Bytes of entries applied in one call of [`Machine::apply`].
+/// Limit on the bytes of entries in one call of [`Machine::apply`].
 const APPLY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Entries applied in one call.
+/// Maximum number of entries applied in one call.
 const APPLY_ENTRIES_MAX: usize = 1024;
-/// Bytes of entries up to which apply is so short that moving other tasks off its thread would take longer.
+/// Batches up to this size are applied inline, because moving other tasks off the thread would take longer.
 const APPLY_IN_PLACE_MAX: usize = 16 * 1024;
-/// Bytes copied at a time when an image of this node is installed on itself.
+/// Chunk size for copying a node's own snapshot into its staging area.
 const COPY_BYTES: usize = 1024 * 1024;
 
-/// What a snapshot is made of on this node.
+/// The data of a snapshot on this node.
 pub(super) enum Image {
     /// A checkpoint of this node's state, to be sent.
     Local(Arc<dyn Checkpoint>),
-    /// A received and sealed image, to be installed.
+    /// A completely received snapshot, ready to be installed.
     Received(Box<dyn Staging>),
 }
 
@@ -54,11 +53,11 @@ struct Kept {
     checkpoint: Arc<dyn Checkpoint>,
 }
 
-/// The adapter; clones share machine and image.
+/// openraft's interface to the state machine. Clones share the state machine and the current snapshot.
 pub(super) struct MachineAdapter<R> {
     machine: Arc<dyn Machine>,
     kept: Arc<Mutex<Option<Kept>>>,
-    /// Of small entries: they wait for the disk when they read what is not cached.
+    /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
     runtime: PhantomData<fn() -> R>,
 }
@@ -168,7 +167,7 @@ impl<R: NodeRuntime> MachineAdapter<R> {
         })
     }
 
-    /// Copies a local image into a staging place, for an installation on this same node.
+    /// Copies a local snapshot into the staging area, so that it can be installed on this same node.
     fn stage_copy(&self, checkpoint: &dyn Checkpoint) -> Result<Box<dyn Staging>, Fault> {
         let mut staging = self.machine.stage()?;
         for file in checkpoint.files() {
@@ -199,7 +198,7 @@ impl<R: NodeRuntime> MachineAdapter<R> {
                 applied.position, meta.last_log_id
             )));
         }
-        // What was installed is what this node would send next; an older image must not be sent again.
+        // Replace the snapshot kept for sending, so that this node never sends one older than the one just installed.
         let (applied, checkpoint) = self.machine.checkpoint()?;
         *self.kept.lock() = Some(Kept {
             meta: meta_of(&applied)?,

@@ -1,12 +1,11 @@
-//! What nodes say to each other.
+//! Defines the requests and responses between nodes, independently of openraft's own serialisation.
 //!
-//! Purpose: requests and answers of the peer protocol, independent of the Raft library's serialised forms.
-//! Callers: [`super::network`](super) (sending), [`super::server`](super) (receiving).
 //! Invariants:
-//! 1. A message is a [record](punctual_base::record) and grows by its rules: fields and variants are only appended.
-//!    Nodes of two versions understand each other until one uses something new, which the other refuses as a whole.
-//! 2. Its length is bounded by its lane before it is read into memory, and decoding believes no length beyond it.
-//! 3. Terms and indexes that would overflow never reach Raft, in requests and in answers.
+//! 1. Messages use the [record format](punctual_base::record), so fields and variants are only appended. Different
+//!    versions interoperate until one sends something new, and the other then rejects the whole message.
+//! 2. A message's length is checked against its connection's limit before it is read. Decoding trusts no length beyond
+//!    the message.
+//! 3. Terms and indexes that could overflow never reach Raft, in requests or responses.
 
 mod numbers;
 
@@ -35,7 +34,7 @@ pub(super) enum Request {
         transfer: bool,
         pre: bool,
     },
-    /// The leader hands over.
+    /// The leader transfers leadership to node `to`.
     Transfer {
         from: LogVote,
         to: u64,
@@ -43,14 +42,14 @@ pub(super) enum Request {
     },
     /// A follower asks for a read index.
     ReadIndex,
-    /// A snapshot follows.
+    /// Starts a snapshot transfer.
     SnapshotBegin {
         vote: LogVote,
         last: Option<Position>,
         membership: Option<(Position, Vec<u8>)>,
         files: Vec<(String, u64)>,
     },
-    /// A piece of file number `file`.
+    /// A chunk of the snapshot's file with index `file`.
     SnapshotChunk {
         session: u64,
         file: u32,
@@ -59,67 +58,65 @@ pub(super) enum Request {
         #[serde(with = "record::shared")]
         bytes: Bytes,
     },
-    /// All pieces were sent: install.
+    /// All chunks were sent, so the receiver should install the snapshot.
     SnapshotEnd { session: u64 },
-    /// A request of another node's API.
+    /// An API request forwarded by another node.
     Forward(#[serde(with = "record::shared")] Bytes),
-    /// What does your wall clock show, and what can you read?
+    /// Asks for the node's wall clock, supported feature level, log position and state digests.
     Clock,
-    /// The sender wants the place of the voter whose name it has; `auto`: without an operator.
+    /// The sender asks to replace the voter with the same `node_id`. With `auto`, no operator needs to approve.
     Replace {
         peer: String,
         api: String,
         auto: bool,
     },
-    /// The leader tells whoever listens at a silent voter's address where the other voters are.
+    /// The leader sends the other voters' addresses to the address of an unresponsive voter.
     Invite(super::invite::Invitation),
 }
 
-/// An answer.
+/// A response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
     /// Appended up to the end of the request, or to the given entry.
     Appended(Option<Option<Position>>),
-    /// The entry before the request is not here.
+    /// The receiver's log lacks the entry that precedes those in the request.
     Conflict,
     /// The sender's vote is too old.
     HigherVote(LogVote),
-    /// Answer to a vote.
+    /// Response to a vote request.
     Voted {
         vote: LogVote,
         granted: bool,
         last: Option<Position>,
     },
-    /// Answer to a transfer.
+    /// Whether a leadership transfer was accepted.
     Transferred(bool),
-    /// A read index.
     ReadIndex(u64),
-    /// Not the leader.
     NotLeader,
-    /// No majority answered.
+    /// No majority confirmed the leader.
     NoQuorum,
-    /// Go on with the snapshot under this session.
+    /// The snapshot transfer may continue with this session id.
     Session(u64),
-    /// The snapshot is installed, or refused by a higher vote.
+    /// The snapshot was installed, or was rejected because the receiver has a higher vote.
     Installed(LogVote),
-    /// Answer to a forwarded request.
+    /// Response to a forwarded request.
     Forwarded(#[serde(with = "record::shared")] Bytes),
-    /// What a node says of itself.
+    /// A node's status, in response to [`Request::Clock`].
     Clock {
-        /// Its wall clock, in milliseconds since the epoch.
+        /// The node's wall clock, in milliseconds since the epoch.
         wall: i64,
-        /// The highest feature level that it reads.
+        /// The highest feature level that the node supports.
         reads: u16,
-        /// What its log holds for good.
+        /// The responder's durable vote and last durable, committed log index.
         own: Witnessed,
-        /// The most that it remembers of the log of who asks.
+        /// The highest vote and log index that the responder has seen from the requester.
         yours: Witnessed,
-        /// Of its state, lately.
+        /// Recent digests of the responder's state.
         digests: Vec<Digest>,
     },
-    /// The node could not answer.
+    /// The request failed with this message.
     Failed(String),
-    /// Answer to a newcomer.
+    /// Response to a node that asks to join or to replace a voter.
     Replacing(super::replace::Progress),
     /// The invitation was meant for this node.
     Invited,
@@ -128,7 +125,8 @@ pub(super) enum Reply {
 fn encode(message: &impl Serialize, capacity: usize) -> Bytes {
     let mut out = Vec::with_capacity(64 + capacity);
     if let Err(error) = record::encode(message, &mut out) {
-        // Only for a type that breaks the rules of records, which the tests would show. Nobody takes an empty message.
+        // This only happens if a type violates the record format, which tests would catch. The receiver rejects the
+        // empty message.
         tracing::error!(%error, "cannot encode a message to another node");
         out.clear();
     }
@@ -140,7 +138,6 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Fault> {
 }
 
 impl Request {
-    /// The bytes to send.
     pub(super) fn encode(&self) -> Bytes {
         let size = match self {
             Self::Append { records, .. } => records.iter().map(LogRecord::weight).sum(),
@@ -150,14 +147,12 @@ impl Request {
         encode(self, usize::try_from(size).unwrap_or(0))
     }
 
-    /// Reads what [`Self::encode`] wrote.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Fault> {
         decode(bytes, "peer request")
     }
 }
 
 impl Reply {
-    /// The bytes to send.
     pub(super) fn encode(&self) -> Bytes {
         let size = match self {
             Self::Forwarded(bytes) => bytes.len(),
@@ -166,7 +161,6 @@ impl Reply {
         encode(self, size)
     }
 
-    /// Reads what [`Self::encode`] wrote.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Fault> {
         decode(bytes, "peer answer")
     }

@@ -1,10 +1,8 @@
-//! Raft's messages to other nodes.
+//! Sends openraft's messages to other nodes, as [`Request`]s over a [`PeerTransport`].
 //!
-//! Purpose: turn the library's calls into [`Request`]s over a [`PeerTransport`], each with a deadline.
-//! Callers: the Raft library.
 //! Invariants:
-//! 1. Every call ends: an answer, or an error within its deadline. A snapshot has a deadline for each piece.
-//! 2. Heartbeats, entries and snapshots never share a lane.
+//! 1. Every request gets a response or an error within its deadline. A snapshot has a deadline for each chunk.
+//! 2. Heartbeats, entries and snapshots never share a connection.
 //! 3. No append of an earlier term is sent once this node has saved a later one.
 
 use std::future::Future;
@@ -44,21 +42,22 @@ use punctual_store::log::LogStore;
 
 type Rpc<R> = RPCError<Types<R>>;
 
-/// How long a new commit index waits for entries to travel with.
+/// How long a new commit index is held back, so that it can be sent together with new entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
 
-/// Tells whether this node sends heartbeats: the library holds clients for them exactly while it leads others.
+/// Reports whether this node is sending heartbeats. openraft holds heartbeat clients exactly while it leads other
+/// nodes.
 #[derive(Clone, Default)]
 pub(super) struct Heartbeats(Weak<()>);
 
 impl Heartbeats {
     pub(super) fn are_sent(&self) -> bool {
-        // One is the network's own.
+        // The network factory holds one reference itself, and each heartbeat client holds another.
         self.0.strong_count() > 1
     }
 }
 
-/// Makes clients for the library.
+/// Creates openraft's clients for other nodes.
 pub(super) struct Network<R> {
     transport: Arc<dyn PeerTransport>,
     log: Arc<dyn LogStore>,
@@ -126,7 +125,7 @@ impl<R: NodeRuntime> RaftNetworkFactory<Types<R>> for Network<R> {
     }
 }
 
-/// The library's connection to one node for one purpose.
+/// openraft's client for one node and one kind of connection.
 pub(super) struct Client<R> {
     to: u64,
     address: NodeAddress,
@@ -210,7 +209,7 @@ impl<R: NodeRuntime> Client<R> {
         }
     }
 
-    /// What reading an image of this node's state says. A state that cannot be read must not be sent, nor served.
+    /// Stops this node if reading its snapshot failed. An unreadable state must be neither sent nor served.
     fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, Rpc<R>> {
         read.map_err(|fault| {
             self.stop.because(&unreadable(&fault));
@@ -218,7 +217,7 @@ impl<R: NodeRuntime> Client<R> {
         })
     }
 
-    /// If one lost piece ended the transfer, a large image would never cross a link that breaks now and then.
+    /// Sends a snapshot chunk with retries. Without them, a large snapshot might never cross an unreliable link.
     async fn send_piece(&self, piece: &Request) -> Result<Reply, Rpc<R>> {
         const RETRIES: u32 = 2;
         let idle = self.settings.snapshot_idle();
@@ -241,7 +240,7 @@ impl<R: NodeRuntime> Client<R> {
             return Err(RPCError::Network(NetworkError::from_string(why)));
         };
         let idle = self.settings.snapshot_idle();
-        // Checking takes as long as reading everything: not for a node that is away.
+        // Verifying the snapshot reads all of it, so first check that the node is reachable.
         let greeted = self.transport.greet(self.to, &self.address, idle);
         greeted.await.map_err(|e| failure(&e))?;
         let index = snapshot.meta.last_log_id.as_ref().map_or(0, |id| id.index);
@@ -363,7 +362,7 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
-        // Polled in this order: a cancelled transfer must not be kept alive by a slow piece.
+        // Poll `cancel` first, so that a slow chunk cannot keep a cancelled transfer alive.
         let sending = R::select2(cancel, self.send_image(vote, snapshot)).await;
         let is_installed = matches!(sending, openraft::async_runtime::Select2::Second(Ok(_)));
         self.transfers.end(self.to, is_installed);
@@ -390,7 +389,7 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
         };
         let within = self.settings.vote_deadline();
         match self.call(Lane::Control, &request, within).await? {
-            // The library only logs a refusal; the next election settles it either way.
+            // Ignore a rejection. openraft would only log it, and the next election decides either way.
             Reply::Transferred(_) => Ok(Ok(())),
             other => Err(odd(&other)),
         }
@@ -402,8 +401,8 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
     }
 }
 
-/// Leaves out an append that only tells a commit index when the next one, which tells it too, comes within
-/// [`COMMIT_LINGER`]. Under load that is every second message. The last of a stream (a heartbeat, a probe) goes at once.
+/// Drops an append that carries only a commit index if another append follows within [`COMMIT_LINGER`]. Under load,
+/// this halves the messages. A stream's last append, such as a heartbeat or probe, is sent immediately.
 fn with_fewer_empty<T>(
     appends: impl Stream<Item = T> + Unpin,
     is_empty: fn(&T) -> bool,
@@ -419,7 +418,7 @@ fn with_fewer_empty<T>(
     })
 }
 
-/// A fault in words, for answers to other nodes.
+/// Converts a fault into an error response for another node.
 pub(super) fn failed(fault: &Fault) -> Reply {
     Reply::Failed(fault.to_string())
 }

@@ -1,11 +1,9 @@
-//! One node of the cluster: Raft with its log, state machine and network.
+//! Starts and owns one Raft node, with its log, state machine, network and background tasks.
 //!
-//! Purpose: start and hold everything, and answer for it through [`Consensus`] and [`Forward`].
-//! Callers: `node` (production, [`super::start`](super)), `raft-tests`.
 //! Invariants:
-//! 1. When Raft ends by an error or a panic, or anything else of this node meets a fault, the stop hook runs once; the
-//!    process must not go on without it.
-//! 2. Tasks hold the shared part weakly or end with Raft, so that a dropped node leaves nothing running.
+//! 1. If Raft fails or panics, or any other part of the node has a fault, the stop hook runs once. The process must
+//!    then end.
+//! 2. Tasks hold the shared state weakly or end with Raft, so that a dropped node leaves nothing running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,32 +34,29 @@ use punctual_state::machine::Machine;
 use punctual_store::log::remembered::Remembered;
 use punctual_store::log::{LogStore, LogVote, Position};
 
-/// What a node is made of.
+/// The dependencies and settings for [`RaftNode::start`].
 pub struct NodeParts {
     /// This node's id: never 0, never used by another node, also not after its removal.
     pub id: u64,
-    /// Name for logs.
+    /// The cluster's name, used in log messages.
     pub cluster: String,
-    /// Time-outs and bounds.
     pub settings: RaftSettings,
     pub log: Arc<dyn LogStore>,
-    /// What it remembers of the other nodes' logs.
+    /// The saved record of how far the other nodes' logs have reached.
     pub remembered: Remembered,
-    /// Its state machine.
     pub machine: Arc<dyn Machine>,
-    /// The way to other nodes.
     pub transport: Arc<dyn PeerTransport>,
-    /// Who answers requests forwarded by other nodes.
+    /// Handles API requests that other nodes forward.
     pub forwards: Arc<dyn ForwardHandler>,
     /// Tasks, clock, randomness.
     pub rt: Arc<dyn Runtime>,
-    /// What to do when this node must not go on.
+    /// Called when this node must stop because of a fatal fault.
     pub on_stop: StopHook,
 }
 
 pub(super) type RaftOf<R> = Raft<Types<R>, MachineAdapter<R>>;
 
-/// What all parts of one node share.
+/// State shared by all tasks of one Raft node.
 pub(super) struct Shared<R: NodeRuntime> {
     pub(super) id: u64,
     pub(super) raft: RaftOf<R>,
@@ -80,7 +75,7 @@ pub(super) struct Shared<R: NodeRuntime> {
     pub(super) heard: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// The latest invitation that this node has not acted on.
     pub(super) invitation: Mutex<Option<super::Invitation>>,
-    /// What upkeep has seen last, for operators.
+    /// The log size and snapshot age, as last measured for metrics.
     pub(super) sizes: super::upkeep::Sizes,
     pub(super) transfers: Arc<super::transfers::Transfers>,
     recovered: AtomicBool,
@@ -106,7 +101,7 @@ impl<R: NodeRuntime> Clone for RaftNode<R> {
     }
 }
 
-/// `elects`: whether it may stand for election from the start.
+/// Builds openraft's configuration. `elects` says whether the node may start elections immediately.
 fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<Config>, Fault> {
     let config = Config {
         cluster_name: cluster.to_owned(),
@@ -114,7 +109,7 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
         election_timeout_min: s.election_min_ms,
         election_timeout_max: s.election_max_ms,
         max_payload_entries: s.append_entries_max,
-        // Snapshots and purges are ours (`upkeep`): by bytes and only below what is flushed.
+        // The `compaction` module triggers snapshots and purges itself, by size, and purges only flushed entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // Decides only when a blocking `add_learner` returns, which is not used; promotion has its own check.
@@ -213,11 +208,11 @@ impl<R: NodeRuntime> RaftNode<R> {
         Ok((node, server))
     }
 
-    /// Makes a new cluster of `members` if this node is empty. Every founding node may call it, with the same members
-    /// in any order: the founding entry is the same everywhere. Does nothing on a node that has a log or a vote.
+    /// Creates a new cluster of `members`, unless this node already has a log or a vote. Every initial node may call it
+    /// with the same members, because the first entry is then identical everywhere.
     ///
     /// # Errors
-    /// Raft refuses the members, or stops.
+    /// Raft rejects the members, or stops.
     pub async fn found(&self, members: BTreeMap<u64, NodeAddress>) -> Result<(), Fault> {
         let fresh = {
             let status = self.shared.log.status()?;
@@ -228,7 +223,7 @@ impl<R: NodeRuntime> RaftNode<R> {
         }
         match self.shared.raft.initialize(members).await {
             Ok(()) => Ok(()),
-            // Another founder was faster: its vote or log is already here.
+            // Another node initialised the cluster first, and its vote or log has already arrived.
             Err(error) if error.api_error().is_some_and(is_not_allowed) => Ok(()),
             Err(error) => Err(fault_of(&error)),
         }
@@ -272,7 +267,7 @@ impl<R: NodeRuntime> Shared<R> {
         metrics.last_applied.as_ref().map(to_position)
     }
 
-    /// Committed entries that are not applied.
+    /// Number of committed entries that are not applied yet.
     pub(super) fn apply_lag(&self) -> u64 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -355,10 +350,10 @@ fn role<R: NodeRuntime>(metrics: &RaftMetrics<Types<R>>) -> Role {
     }
 }
 
-/// Counts changes that others wait for, and calls the hook when Raft is gone.
+/// Starts a task that raises the status revision on each change, and calls the stop hook if Raft fails.
 ///
-/// The full metrics change several times an entry, those of the server only with what matters here: this task sleeps on
-/// the latter. Raft sends them first and the full ones, which [`Shared::status`] reads, right after.
+/// The task waits on openraft's server metrics, because the full metrics change several times per entry. openraft
+/// publishes the server metrics first, so the task then waits for the full metrics, which the status reads, to match.
 fn watch<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHandle {
     let mut full = shared.raft.metrics();
     let mut server = shared.raft.server_metrics();
@@ -402,7 +397,7 @@ fn watch<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHand
             } else {
                 full.changed().await.is_err()
             };
-            // Both senders go together, after a last word on the full metrics unless the core has panicked.
+            // Both channels close together. Unless Raft panicked, it first reports its end in the full metrics.
             if gone && full.borrow_watched().running_state.is_ok() {
                 changes.bump();
                 stop.because(&Fault::invariant("Raft has panicked"));
@@ -413,7 +408,8 @@ fn watch<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHand
     shared.rt.spawn("raft-watch", Box::pin(task))
 }
 
-/// Notes when this node has applied all that it may have served before it was restarted.
+/// Starts a task that sets `recovered` once this node has reapplied everything that it may have served before its
+/// restart.
 fn recover<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHandle {
     let weak = Arc::downgrade(shared);
     let raft = shared.raft.clone();

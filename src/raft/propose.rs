@@ -1,9 +1,9 @@
-//! Proposals on their way into the log.
+//! Passes proposals to Raft in order, and reports each one's result. A proposal goes to Raft directly if none is queued
+//! and that needs no waiting. Otherwise a background task delivers it.
 //!
-//! Purpose: give each proposal its place when it is made, and tell exactly what became of it.
-//! Callers: [`super::node`](super).
-//! Invariants: proposals reach Raft in the order of the calls; count and bytes in flight are bounded. A call hands its
-//! proposal to Raft itself when it can do so without waiting and nothing waits before it; otherwise one task does.
+//! Invariants:
+//! 1. Proposals reach Raft in call order.
+//! 2. The number and total size of proposals in flight are limited.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,11 +33,11 @@ struct Queued<R: NodeRuntime> {
     responder: ProgressResponder<Types<R>, Outcome<R>>,
 }
 
-/// The way in. Clones share it.
+/// Handle for submitting proposals. Clones share the queue and its limits.
 pub(super) struct Proposals<R: NodeRuntime> {
     raft: RaftOf<R>,
     node: u64,
-    /// Proposals that the task has not handed to Raft yet.
+    /// Number of queued proposals that the background task has not passed to Raft yet.
     waiting: Arc<AtomicUsize>,
     queue: mpsc::UnboundedSender<Queued<R>>,
     slots: Arc<Semaphore>,
@@ -57,9 +57,9 @@ impl<R: NodeRuntime> Clone for Proposals<R> {
     }
 }
 
-/// Starts the task that feeds Raft.
+/// Starts the task that passes queued proposals to Raft.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> (Proposals<R>, TaskHandle) {
-    // Unbounded in type only: every item holds a slot and its bytes until it is answered or given up.
+    // The semaphores limit this channel: each proposal holds permits until it completes or is dropped.
     let (queue, mut queued) = mpsc::unbounded_channel::<Queued<R>>();
     let raft = shared.raft.clone();
     let node = shared.id;
@@ -129,7 +129,7 @@ impl<R: NodeRuntime> Proposals<R> {
         })
     }
 
-    /// Answers where the outcome will come; `None` when Raft has stopped.
+    /// Submits a proposal and returns the receiver for its result, or `None` if Raft has stopped.
     fn send(&self, term: u64, payload: Bytes) -> Option<OneshotReceiverOf<Types<R>, Outcome<R>>> {
         if self.waiting.load(Ordering::Acquire) == 0 {
             let (responder, answer) = ProgressResponder::complete_only();
@@ -138,7 +138,8 @@ impl<R: NodeRuntime> Proposals<R> {
                 payload: payload.clone(),
                 responder,
             };
-            // Not ready: Raft's own queue is full or this task's turn is used up, and nothing was sent.
+            // `None` means that nothing was sent, because Raft's queue is full or this task must yield to the
+            // scheduler.
             match hand_over(&self.raft, self.node, direct).now_or_never() {
                 Some(true) => return Some(answer),
                 Some(false) => return None,
@@ -166,14 +167,14 @@ async fn settle<R: NodeRuntime>(
             position: to_position(&response.log_id),
             answer: response.data.0,
         }),
-        // Answered before anything is appended.
+        // Raft returns these errors before it appends anything.
         Err(ClientWriteError::ForwardToLeader(to)) => Err(ProposeError::NotLeader {
             leader: to.leader_id,
         }),
         Err(ClientWriteError::PreconditionFailed(_)) => {
             Err(ProposeError::NotLeader { leader: None })
         }
-        // Truncated or replaced by a snapshot here; another node may still hold and commit it.
+        // The entry was truncated or replaced by a snapshot here, but another node may still have it and commit it.
         Err(
             ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::ChangeMembershipError(_),
         ) => Err(ProposeError::Unknown),

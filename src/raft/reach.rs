@@ -1,8 +1,7 @@
-//! Telling people which nodes do not answer.
+//! Logs when other nodes stop and resume responding. A dead node fails about twenty requests per second, so failures
+//! are counted and logged once a minute.
 //!
-//! Purpose: a dead node fails some twenty calls a second; that is one line a minute, with their number, and one when it
-//! answers again. Callers: [`super::network`].
-//! Bound: two lines a minute and node.
+//! Invariant: each node causes at most two log messages per minute.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,22 +10,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Pause between two lines about one node.
+/// Minimum interval between warnings about the same node.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// What is known of the way to one node.
+/// The failure count and logging state for one peer.
 #[derive(Default)]
 struct Way {
-    /// Failed calls that were not told of.
+    /// Number of failed requests since the last warning.
     failed: u64,
-    /// When failures were last told of.
+    /// When the last warning was logged.
     told_at: Option<Instant>,
-    /// The last line said that it does not answer.
+    /// Whether the last log message reported the node as unreachable.
     is_silent: bool,
 }
 
 impl Way {
-    /// One more call has failed. Answers how many to tell of, if it is time.
+    /// Counts a failed request. Returns the number of failures to log, if a warning is due.
     fn fail(&mut self, now: Instant) -> Option<u64> {
         self.failed = self.failed.saturating_add(1);
         if self.told_at.is_some_and(|at| now - at < PAUSE) {
@@ -37,13 +36,13 @@ impl Way {
         Some(std::mem::take(&mut self.failed))
     }
 
-    /// A call was answered. Whether that is worth a line.
+    /// Records a successful request. Returns whether to log the recovery.
     fn answer(&mut self) -> bool {
         std::mem::take(&mut self.is_silent)
     }
 }
 
-/// The ways to all nodes.
+/// Tracks and logs the reachability of all peers.
 #[derive(Default)]
 pub(super) struct Reach(Mutex<BTreeMap<u64, Way>>);
 
@@ -78,11 +77,11 @@ mod tests {
         let start = Instant::now();
         let mut way = Way::default();
         let mut told = Vec::new();
-        // Twenty calls a second for three minutes, one of them answered now and then.
+        // Twenty requests per second fail for three minutes, with an occasional success.
         for call in 0..3_600u64 {
             told.extend(way.fail(start + Duration::from_millis(call * 50)));
             if call % 1_000 == 999 {
-                // It answers again: one line for each that said it does not.
+                // Each warning is followed by only one recovery message.
                 assert_eq!((way.answer(), way.answer()), (true, false));
             }
         }

@@ -1,16 +1,16 @@
-//! Whether this node still has what it once had, by the word of the others.
+//! Asks the other nodes at startup whether this node has lost data.
 //!
-//! Purpose: Raft is safe only while no node forgets its vote or what it acknowledged. A data directory that was restored from
-//! an old copy has forgotten both, and its own files agree with each other. So the other nodes remember how far each log
-//! went, and a node that starts asks them before it votes or acknowledges. What slips through, because nobody who remembers
-//! can be asked, is noticed by [`super::loss`].
-//! Callers: [`super::node`], [`super::server`], [`super::clocks`] (once a second each node asks the others anyway).
+//! Raft is safe only if no node forgets its vote or acknowledged entries. A data directory restored from an old copy
+//! has forgotten both, yet looks consistent. So nodes remember how far each other's logs reached, and a starting node
+//! asks them before it votes or acknowledges. If no node that remembers is reachable, [`super::lost_entries`] detects
+//! the loss later.
+//!
 //! Invariants:
-//! 1. A node says of its log only what is committed and on its disk: no leader can take that away.
-//! 2. Until all others have answered, or [`ASK`] has passed, a node that was started again gives no vote, stands for no
-//!    election and takes no entries.
-//! 3. A directory that knows itself to be a copy waits for all voters however long it takes: the silent one may be the only
-//!    one that has what the copy lacks.
+//! 1. A node only reports entries that are committed and on its disk, because no leader can remove those.
+//! 2. Until all others have responded or [`CHECK_TIMEOUT`] has passed, a restarted node does not vote, start elections
+//!    or accept entries.
+//! 3. If the directory is known to be a copy, the node waits for all voters without a timeout. A silent voter may be
+//!    the only one with the missing data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,18 +31,18 @@ use punctual_store::log::witness::Witnessed;
 
 type Nodes = BTreeMap<u64, super::NodeAddress>;
 
-/// How long a node that starts waits for those that do not answer.
+/// How long a starting node waits for the other nodes to respond.
 const ASK: Duration = Duration::from_secs(1);
-/// Pause before it asks them again.
+/// Delay before unresponsive nodes are asked again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// Whether this node may take part.
+/// Records whether the startup check for data loss has passed, so that this node may take part in Raft.
 pub(super) struct Recall {
     is_done: AtomicBool,
 }
 
 impl Recall {
-    /// For a node whose log stands at `status`: an empty one has nothing to forget.
+    /// The check passes immediately if the log is empty and the directory is not a copy.
     pub(super) fn new(status: &LogStatus, is_copy: bool) -> Self {
         let is_empty = status.vote.is_none() && status.last.is_none();
         Self {
@@ -55,7 +55,7 @@ impl Recall {
     }
 }
 
-/// Whether answering `request` would vote or acknowledge too early.
+/// Whether `request` must be rejected because it needs a vote or acknowledgement and the check has not passed yet.
 pub(super) fn must_wait<R: NodeRuntime>(shared: &Shared<R>, request: &Request) -> bool {
     let takes_part = matches!(
         request,
@@ -67,7 +67,7 @@ pub(super) fn must_wait<R: NodeRuntime>(shared: &Shared<R>, request: &Request) -
     takes_part && !shared.recall.is_done()
 }
 
-/// What this node's log holds for good.
+/// This node's durable vote, and its last log index that is both durable and committed.
 pub(super) fn own<R: NodeRuntime>(shared: &Shared<R>) -> Witnessed {
     let durable = shared.log.durable();
     Witnessed {
@@ -76,7 +76,8 @@ pub(super) fn own<R: NodeRuntime>(shared: &Shared<R>) -> Witnessed {
     }
 }
 
-/// The most that is known here of the log of `node`. A leader knows it to the entry.
+/// The highest vote and log index that `node` is known to have had. On the leader, this includes its latest
+/// acknowledgement.
 pub(super) fn of<R: NodeRuntime>(shared: &Shared<R>, node: u64) -> Witnessed {
     let status = shared.status();
     let acknowledged = status.replicated.get(&node).copied().flatten();
@@ -86,7 +87,7 @@ pub(super) fn of<R: NodeRuntime>(shared: &Shared<R>, node: u64) -> Witnessed {
     })
 }
 
-/// Stops this node when `by` remembers more of its log than there is.
+/// Stops this node if node `by` remembers a later vote or log index than this node now has.
 pub(super) fn check<R: NodeRuntime>(shared: &Shared<R>, by: u64, remembered: Witnessed) {
     let Ok(status) = shared.log.status() else {
         return; // The log has failed, and Raft with it.
@@ -102,7 +103,7 @@ pub(super) fn check<R: NodeRuntime>(shared: &Shared<R>, by: u64, remembered: Wit
     }
 }
 
-/// Starts the task that asks, and then lets this node take part.
+/// Starts the task that runs the check, and then lets this node take part in Raft.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     let weak = Arc::downgrade(shared);
     let task = async move {
@@ -131,7 +132,7 @@ fn other_voters<R: NodeRuntime>(shared: &Shared<R>) -> Nodes {
 }
 
 async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
-    // Raft shows no members before it has shown what its log holds.
+    // Wait for Raft to publish its first status, because the member list is empty until then.
     while shared.log.status()?.last.is_some() && shared.status().last_log.is_none() {
         tokio::time::sleep(AGAIN).await;
     }
@@ -140,7 +141,8 @@ async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
             "this data directory is a copy, so the node waits until all other voters have confirmed that it is up to date. A voter that is gone for good cannot confirm that. If you are sure that this node has not run since the copy was made, delete the file `remembered` in the data directory and start again"
         );
         ask_all(shared, other_voters).await;
-        // A crash costs them up to a minute of what they remember. A leader that they elect without this node has every entry.
+        // After a crash, the others' records may be a minute old. So give them time to elect a leader, which has every
+        // entry.
         tokio::time::sleep(shared.settings.leader_silence() * 3).await;
     }
     if !shared.stop.is_told() {
@@ -149,9 +151,9 @@ async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
     R::blocking(|| shared.remembered.write())
 }
 
-/// Returns when all of `whom` have answered.
+/// Polls the nodes that `whom` selects until all have responded.
 async fn ask_all<R: NodeRuntime>(shared: &Shared<R>, whom: fn(&Shared<R>) -> Nodes) {
-    // Raft shows no members before it has shown what its log holds.
+    // Wait for Raft to publish its first status, because the member list is empty until then.
     let mut watching = shared.raft.metrics();
     while shared.status().last_log.is_none() && shared.status().term == 0 {
         if watching.changed().await.is_err() {

@@ -1,10 +1,13 @@
-//! A node with an empty disk takes the place of the voter whose name it has.
+//! Lets a node with an empty disk replace the voter that has the same configured `node_id`.
 //!
-//! Purpose: it has forgotten that voter's votes, so to Raft it is another node, with an id that it draws. The id ends in the name.
-//! Callers: `node` starts [`RaftNode::take_place`]; [`super::server`] answers it with [`step`]; a promotion may be an [`exchange`].
+//! The node has forgotten that voter's votes, so Raft must treat it as a new node. It gets a random internal id whose
+//! last digits are its `node_id`.
+//!
 //! Invariants:
-//! 1. The leader keeps nothing between two requests: each looks at the members and does the next step. So any leader goes on.
-//! 2. Old and new voter are exchanged in one change, when the new one has caught up, and never while the old one answers.
+//! 1. The leader keeps no state between requests. Each request derives the next step from the membership, so any leader
+//!    can continue.
+//! 2. One membership change swaps the old voter for the new one. It requires that the new one has caught up and the old
+//!    one does not respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +24,13 @@ use super::{ConsensusStatus, MembershipError, NodeAddress, clocks};
 use punctual_base::canary::planted;
 use punctual_base::time::Millis;
 
-/// As the node of a call: whichever listens at the address. A newcomer knows no ids.
+/// A target id that matches any node at the address. A joining node uses it because it does not know the members' ids.
 pub const ANYBODY: u64 = 0;
-/// Above every `node_id`.
+/// Exclusive upper limit for a configured `node_id`.
 const NAMES: u64 = 10_000_000;
-/// A voter that was heard more lately may only be starting again.
+/// How long a voter must be silent before it is replaced, because it may just be restarting.
 const SILENT: Millis = Millis::secs(3);
-/// Between two requests of a newcomer, and how long one may take.
+/// Interval between a joining node's requests. `DEADLINE` is the timeout of each.
 const PAUSE: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -37,25 +40,25 @@ pub const fn name_of(id: u64) -> u64 {
     id % NAMES
 }
 
-/// An id for a new holder of `name`, below 2^53.
+/// Derives an internal id below 2^53 from the configured `node_id` (`name`) and a random number (`draw`).
 #[must_use]
 pub const fn drawn_id(name: u64, draw: u64) -> u64 {
     (1 + draw % ((1 << 53) / NAMES - 1)) * NAMES + name
 }
 
-/// How far a newcomer is.
+/// The progress of a node that is joining or replacing a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Progress {
-    /// The leader's peer address, if it is known.
+    /// The responder is not the leader. Holds the leader's peer address, if known.
     Elsewhere(Option<String>),
-    /// For what, in words.
+    /// The node must wait, for the given reason.
     Waits(String),
-    /// This holder of the name answers.
+    /// A running node with this internal id already has the same `node_id`.
     Taken(u64),
     Votes,
 }
 
-/// Those of `nodes` that have the name of `id` and another id.
+/// The other nodes that have the same configured `node_id` as node `id`.
 pub(super) fn namesakes(
     nodes: &BTreeMap<u64, NodeAddress>,
     id: u64,
@@ -82,7 +85,7 @@ pub(super) fn is_heard<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> bool {
         .any(|said| said.node == id && said.age(now) < SILENT)
 }
 
-/// Answers newcomer `id`. `auto`: its own `auto_replace`.
+/// Performs the next step for the joining node `id`. `auto` is that node's `auto_replace` setting.
 pub(super) async fn step<R: NodeRuntime>(
     shared: &Shared<R>,
     id: u64,
@@ -112,13 +115,14 @@ pub(super) async fn step<R: NodeRuntime>(
         )));
     };
     if id == name {
-        // This id may have voted before. The node draws a new one when a member recognises its name.
+        // This id may have voted before. The node generates a new one once a member recognises its `node_id` in a
+        // handshake.
         return Ok(Progress::Waits(format!(
             "the replacement is waiting: the new node must first get an internal id that differs from that of the old node {old} (node_id {name})"
         )));
     }
     if answers(shared, old, at).await && !planted("living_name_taken") {
-        // A learner that stops would keep the feature level from rising.
+        // The new node will now exit. Remove it, because a dead learner would keep the feature level from rising.
         remove(shared, id).await?;
         return Ok(Progress::Taken(old));
     }
@@ -182,7 +186,8 @@ pub(super) async fn exchange<R: NodeRuntime>(
     Ok(())
 }
 
-/// Gives learner `id` a moment to receive what was committed `before`: under load it never has the very last entry.
+/// Waits briefly, then checks that learner `id` has all entries committed as of `before`. Under load, it never has the
+/// very latest.
 pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
     shared: &Shared<R>,
     id: u64,
@@ -205,10 +210,10 @@ pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Asks the nodes at the peer addresses `others`, in turn, until this node votes.
+    /// Asks the nodes at the peer addresses `others` in turn, until this node is a voter.
     ///
     /// # Errors
-    /// The id of a living node that has its name.
+    /// Returns the internal id of a running node that has the same `node_id`.
     pub async fn take_place(&self, own: NodeAddress, others: Vec<String>) -> Result<(), u64> {
         let shared = &self.shared;
         let request = Request::Replace {

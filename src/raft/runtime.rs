@@ -1,7 +1,5 @@
-//! Which async runtime Raft runs on.
-//!
-//! Purpose: one small trait over openraft's, so that production and the simulation share every line of this module.
-//! Callers: `raft`; `raft-tests` implements it for its seeded runtime.
+//! Abstracts the async runtime that Raft runs on, so that production and the deterministic simulation share all code in
+//! this crate.
 
 use openraft::AsyncRuntime;
 

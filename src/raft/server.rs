@@ -1,12 +1,12 @@
-//! Raft's messages from other nodes.
+//! Handles requests from other nodes: decodes each [`Request`], passes it to Raft, and encodes the [`Reply`].
 //!
-//! Purpose: decode a [`Request`], ask this node's Raft, encode the [`Reply`].
-//! Callers: the peer transport (TCP or simulated), through [`PeerHandler`].
 //! Invariants:
-//! 1. A malformed request is answered with a failure and changes nothing.
-//! 2. A follower whose apply lags far behind its log answers appends late, which slows its leader down.
-//! 3. A term far above this node's is taken only from a committed member, and one that would overflow from nobody.
-//! 4. An image is installed only when no apply is under way: the Raft library cannot do both at once.
+//! 1. A malformed request gets an error response and changes nothing.
+//! 2. A follower whose state machine lags far behind its log delays its responses to appends, which slows the leader
+//!    down.
+//! 3. A term far above this node's is accepted only from a committed member. A term that could overflow is never
+//!    accepted.
+//! 4. A snapshot is installed only while no entries are being applied, because openraft cannot do both at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,16 +35,17 @@ use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_store::log::LogRecord;
 
-/// How long an append may be held back for a lagging apply.
+/// Maximum delay of an append's response while the state machine lags behind.
 const LAG_PAUSE: Duration = Duration::from_millis(200);
 
-/// How far above this node's term one of a node may be that is no member here: as far as elections go while this node is
-/// behind, which is why it does not know the new member yet.
+/// Maximum term increase accepted from a non-member. It may be a new member that this node missed, along with many
+/// elections.
 const LEAP_MAX: u64 = 1 << 20;
-/// The same for a member: years of elections. A term just below the end of the range would leave no room for the next one.
+/// Maximum term increase accepted from a member, enough for years of elections. A larger jump could exhaust the range
+/// of terms.
 const MEMBER_LEAP_MAX: u64 = 1 << 32;
 
-/// The receiving side of one node.
+/// Handles the requests that other nodes send to this one.
 pub(super) struct Server<R: NodeRuntime> {
     shared: Arc<Shared<R>>,
     incoming: Arc<Incoming<R>>,
@@ -79,7 +80,7 @@ impl<R: NodeRuntime> PeerHandler for Server<R> {
     }
 }
 
-/// Why `request` may not reach Raft.
+/// Returns the reason to reject `request` if its term or log index is implausible.
 fn refusal<R: NodeRuntime>(
     shared: &Shared<R>,
     from: u64,
@@ -95,7 +96,7 @@ fn refusal<R: NodeRuntime>(
     if leap > MEMBER_LEAP_MAX && !planted("term_overflows") {
         return Some("the request's Raft term is implausibly far above this node's term");
     }
-    // Before its first members a node follows the cluster that adds it.
+    // A node without a membership yet accepts the term of the cluster that adds it.
     let applied = shared.machine.applied().membership?;
     let is_member = stored_members(Some(&applied))
         .is_ok_and(|members| members.nodes().any(|(node, _)| *node == from));
@@ -174,7 +175,7 @@ async fn answer<R: NodeRuntime>(
     }
 }
 
-/// What this node says of itself, and remembers of node `from`.
+/// Builds this node's status response, including what it remembers of the log of node `from`.
 fn clock<R: NodeRuntime>(shared: &Shared<R>, from: u64) -> Reply {
     Reply::Clock {
         wall: shared.rt.clock().wall().millis(),
@@ -189,7 +190,7 @@ fn entries(records: Vec<LogRecord>) -> Result<Vec<super::types::RaftEntryOf>, Fa
     records.into_iter().map(from_record).collect()
 }
 
-/// Refuses a leader of the present term whose log differs where this node has applied its own.
+/// Fails if the current leader's log differs from entries that this node has applied.
 fn check_leader<R: NodeRuntime>(
     shared: &Shared<R>,
     rpc: &AppendEntriesRequest<Types<R>>,
@@ -202,7 +203,7 @@ fn check_leader<R: NodeRuntime>(
     };
     let sent = rpc.entries.iter().map(|entry| &entry.log_id);
     let ids = rpc.prev_log_id.iter().chain(sent).map(to_position);
-    // Logs that differ somewhere differ from there on: the newest entry that both have is enough.
+    // Once two logs diverge, all later entries differ too. So comparing the newest common index is enough.
     match ids.filter(|id| id.index <= applied.index).last() {
         Some(newest) => loss::check_held(shared.log.as_ref(), &applied, &newest),
         None => Ok(()),
@@ -219,7 +220,7 @@ async fn append<R: NodeRuntime>(
         shared.stop.because(&fault);
         return failed(&fault);
     }
-    // Now, and not with the answer, which waits for this node's disk.
+    // Record the contact now, because the append below may wait for this node's disk.
     if to_vote(&rpc.vote) >= shared.vote() {
         *shared.heard.lock() = Some((from, tokio::time::Instant::now()));
     }
@@ -258,7 +259,7 @@ async fn vote_on<R: NodeRuntime>(
     }
 }
 
-/// Confirms leadership with a majority and answers the index that a read must wait for.
+/// Confirms leadership with a majority, and returns the log index that a read must wait for.
 pub(super) async fn read_index<R: NodeRuntime>(shared: &Shared<R>) -> Reply {
     let asked = shared.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
     match asked {

@@ -1,62 +1,61 @@
-//! Settings of Raft on one node.
+//! Defines the timeouts and limits of a Raft node, and their defaults.
 //!
-//! Purpose: every time-out and bound in one place, with the reason for its default.
-//! Callers: `raft`, `node` (from the configuration file), `raft-tests` (to force rare paths).
-//! Invariants: [`RaftSettings::check`] holds before anything starts.
+//! Invariant: [`RaftSettings::check`] passes before a node starts.
 
 use std::time::Duration;
 
 use punctual_base::fault::Fault;
 
-/// Time-outs and bounds. All durations are in milliseconds of the monotonic clock.
+/// Raft's timeouts and limits. All durations are in milliseconds of the monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftSettings {
     /// Pause between heartbeats of a leader.
     pub heartbeat_ms: u64,
-    /// Shortest wait before a node stands again, after an election that nobody has won.
+    /// Minimum wait before a node starts another election, after one without a winner.
     pub election_min_ms: u64,
-    /// Longest such wait, and the time a vote protects a leader: one that is silent for so long is replaced.
+    /// Maximum wait between elections. It is also the leader's lease: a leader that is silent for this long is
+    /// replaced.
     pub election_max_ms: u64,
     /// Deadline of one append with entries; generous, because a deadline that a slow disk exceeds repeats the work.
     pub append_ms: u64,
-    /// Longest silence inside a snapshot transfer.
+    /// Idle timeout of a snapshot transfer.
     pub snapshot_idle_ms: u64,
     /// Deadline of the final step of a snapshot transfer (sync, install).
     pub snapshot_install_ms: u64,
-    /// Bytes in one piece of a snapshot.
+    /// Size of one snapshot chunk.
     pub snapshot_piece_bytes: usize,
     /// A snapshot is built after this many bytes of log since the last one.
     pub snapshot_log_bytes: u64,
-    /// Or after this time, if anything was applied since.
+    /// A snapshot is also built after this interval, if anything was applied since the last one.
     pub snapshot_interval_ms: u64,
     /// Log kept behind the applied index, so that a node that was away for a while needs no snapshot.
     pub log_tail_bytes: u64,
     /// How often snapshot and purge are considered.
     pub upkeep_ms: u64,
-    /// Most entries in one append.
+    /// Maximum number of entries in one append request.
     pub append_entries_max: u64,
-    /// Most proposals waiting for their answer.
+    /// Maximum number of proposals in flight.
     pub proposals_max: usize,
-    /// Most bytes of them.
+    /// Maximum total size of the proposals in flight.
     pub proposal_bytes_max: usize,
-    /// A follower that has this many committed entries yet to apply delays its answers to the leader.
+    /// A follower with more unapplied committed entries than this delays its responses to the leader.
     pub apply_lag_max: u64,
     /// Deadline of a read barrier.
     pub barrier_ms: u64,
-    /// A member whose wall clock is further off than this is told of in the log.
+    /// A warning is logged if a member's wall clock differs from this node's by more than this.
     pub clock_skew_max_ms: u64,
     /// Whether a restarted leader resumes its term without a vote. Loses acknowledged writes when the disk loses
     /// unsynced bytes; only the simulation sets it, to prove that it would notice.
     pub leader_restore: bool,
-    /// Whether a node with an empty disk gets the vote of its name without an operator.
+    /// Whether a node with an empty disk automatically replaces the voter with the same `node_id`.
     pub auto_replace: bool,
-    /// Whether the leader adds a node that asks for a place and has a new name.
+    /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
     pub auto_join: bool,
-    /// The highest feature level that this node reads. The simulation lowers it to play an older build.
+    /// The highest feature level that this node supports. The simulation lowers it to imitate an older build.
     pub reads: u16,
 }
 
-/// Largest proposal.
+/// Maximum size of one proposal.
 pub const PROPOSAL_BYTES_MAX: usize = 1024 * 1024;
 
 impl Default for RaftSettings {
@@ -88,7 +87,7 @@ impl Default for RaftSettings {
 }
 
 impl RaftSettings {
-    /// Refuses combinations that cannot work.
+    /// Rejects combinations of settings that cannot work.
     ///
     /// # Errors
     /// [`Fault::Invariant`], naming the settings.
@@ -131,7 +130,7 @@ impl RaftSettings {
         Duration::from_millis(self.snapshot_install_ms)
     }
 
-    /// After so long without a word of their leader, the others have elected a new one.
+    /// A leader that has been silent for this long can be assumed to have been replaced.
     pub(super) fn leader_silence(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.saturating_mul(4))
     }
@@ -140,13 +139,13 @@ impl RaftSettings {
         Duration::from_millis(self.heartbeat_ms.saturating_mul(2))
     }
 
-    /// How often a follower looks whether a leader whose process has ended is replaced.
+    /// How often a follower checks whether a failed leader has been replaced.
     pub(super) fn succession_step(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms) / 10
     }
 
-    /// When the followers of a leader whose process has ended stand for election, after they were told, each in its `turn`: the
-    /// others have to be told too, and whoever stands needs a moment to be elected.
+    /// Delay between detecting a leader's failure and starting an election, for the follower with this `turn`. It gives
+    /// the others time to detect the failure, and each earlier candidate time to win.
     pub(super) fn succession_wait(&self, turn: usize) -> Duration {
         let steps = u32::try_from(1 + 4 * turn).unwrap_or(u32::MAX);
         self.succession_step().saturating_mul(steps)

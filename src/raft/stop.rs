@@ -1,18 +1,16 @@
-//! How a node ends by itself.
+//! Stops a node after a fatal fault by calling one hook, which in production ends the process.
 //!
-//! Purpose: one hook for every fault on which a node must not go on, wherever it is met. Production ends the process.
-//! Callers: `raft`; `node` gives the hook.
-//! Invariant: the hook is called at most once in a node's life, with the first fault: what follows is its consequence.
+//! Invariant: the hook is called at most once, with the first fault. Later faults are consequences of the first.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use punctual_base::fault::Fault;
 
-/// Called once when this node must not go on, with the reason.
+/// Called once, with the reason, when this node must stop.
 pub type StopHook = Arc<dyn Fn(&Fault) + Send + Sync>;
 
-/// The hook, for all parts of one node. Clones share it.
+/// Lets any part of the node trigger the stop hook. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Stop {
     hook: StopHook,
@@ -27,14 +25,14 @@ impl Stop {
         }
     }
 
-    /// Ends the node, unless it ends already.
+    /// Stops the node, unless it is already stopping.
     pub(super) fn because(&self, fault: &Fault) {
         if !self.is_told.swap(true, Ordering::AcqRel) {
             (self.hook)(fault);
         }
     }
 
-    /// Whether the node ends. (Where the hook does not end the process: in tests.)
+    /// Whether the stop hook has run. This matters in tests, where the hook does not end the process.
     pub(super) fn is_told(&self) -> bool {
         self.is_told.load(Ordering::Acquire)
     }

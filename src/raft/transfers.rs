@@ -1,8 +1,8 @@
-//! The log that nodes need which are getting a snapshot.
+//! Retains the log entries that a node will need after it receives a snapshot. If they were purged during the transfer,
+//! the node would need another snapshot, for as long as writes continue.
 //!
-//! Purpose: were it purged while the snapshot travels, the node would need the next snapshot, and so on for as long as writes go on.
-//! Callers: [`super::network`] tells of transfers, [`super::upkeep`] asks before it purges.
-//! Bound: the log's tail and twice the snapshot's size. A node that needs more is slower than the writes, or gone.
+//! Invariant: at most the normal log tail plus twice the snapshot's size is retained. A node that needs more is too
+//! slow or is down.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ struct Transfer {
     is_installed: bool,
 }
 
-/// By node.
+/// The snapshot transfers that retain log entries, by receiving node.
 #[derive(Debug, Default)]
 pub(super) struct Transfers(Mutex<BTreeMap<u64, Transfer>>);
 
 impl Transfers {
-    /// A snapshot of `bytes` that ends with the entry at `index` sets out.
+    /// Records the start of a transfer. The snapshot has `bytes` bytes and ends at log index `index`.
     pub(super) fn begin(&self, node: u64, index: u64, bytes: u64) {
         let transfer = Transfer {
             index,
@@ -46,8 +46,8 @@ impl Transfers {
         }
     }
 
-    /// The last entry that may be purged; `None`: nobody needs more than the `tail`, in bytes. `replicated` is what a leader knows
-    /// its members to have, `after` the bytes of log behind an entry.
+    /// Returns the last index that may be purged, or `None` if no node needs more than the last `tail` bytes.
+    /// `replicated` holds each member's last index, and `after` returns the size of the log after an index.
     pub(super) fn needed_after(
         &self,
         replicated: &BTreeMap<u64, Option<u64>>,
@@ -74,7 +74,7 @@ impl Transfers {
 mod tests {
     use super::*;
 
-    /// Entries have one byte, and the tail ten.
+    /// Calls `needed_after` for a log of one-byte entries with a ten-byte tail.
     fn needed(transfers: &Transfers, has: Option<u64>, last: u64) -> Option<u64> {
         let replicated = [(2, has)].into();
         transfers

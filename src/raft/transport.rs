@@ -1,9 +1,8 @@
-//! How nodes reach each other, as an interface.
+//! Defines the transport interface between nodes. Both TCP ([`super::net`]) and the simulated network implement it.
 //!
-//! Purpose: Raft's messages over anything that carries bytes: TCP ([`super::net`](super)) or the simulated network.
-//! Callers: `raft`; `raft-tests` implements it.
-//! Invariants: an answer belongs to its request; a request is delivered at most once; calls of one lane to one node are
-//! handed to its handler in the order they were made, unless the connection broke between them.
+//! Invariants:
+//! 1. Each response is matched to its request, and a request is delivered at most once.
+//! 2. Requests of one connection kind reach a node's handler in order, unless the connection broke between them.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use futures::future::BoxFuture;
 
 use super::NodeAddress;
 
-/// What a connection is for, so that one kind never queues behind another.
+/// The kind of traffic on a connection. Each kind has its own connection, so that it never queues behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Entries of the log.
@@ -25,25 +24,24 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Every lane.
     pub const ALL: [Self; 4] = [Self::Log, Self::Control, Self::Snapshot, Self::Forward];
 }
 
-/// Why a call has no answer.
+/// The reason why a request to another node got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The request was not sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// It was sent, and no answer came within the deadline or before the connection broke.
+    /// The request was sent, but the deadline passed or the connection broke before a response arrived.
     #[error("no answer: {0}")]
     Lost(String),
 }
 
-/// The sending side.
+/// Sends requests to other nodes.
 pub trait PeerTransport: Send + Sync + 'static {
-    /// Sends `request` to node `to` and waits up to `deadline` for the answer. Dropping the future drops the handler's
-    /// future on the other side, if the network allows.
+    /// Sends `request` to node `to`, and waits up to `deadline` for the response. Dropping the future cancels the
+    /// remote handler, if the network allows.
     fn call(
         &self,
         to: u64,
@@ -53,8 +51,8 @@ pub trait PeerTransport: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>>;
 
-    /// Whether node `to` answers at `address` and may be talked to: the right cluster, number and data directory. The
-    /// error says what is wrong there. A network that cannot tell says yes.
+    /// Checks that node `to` is reachable at `address`, with the right cluster, id and data directory. A transport that
+    /// cannot check this returns `Ok`.
     fn greet(
         &self,
         _to: u64,
@@ -64,15 +62,15 @@ pub trait PeerTransport: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Resolves when the process of node `to` has ended: a connection to it closed, and its machine refuses new ones. A
-    /// hint, which may be false or never come. A network that cannot tell never resolves.
+    /// Resolves when the process of node `to` seems to have exited: its connection closed, and new ones are refused.
+    /// This is only a hint, which may be wrong or never arrive. The default never resolves.
     fn ended(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
 }
 
-/// The receiving side.
+/// Handles requests from other nodes.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers `request` of node `from`.
+    /// Returns the response to a request from node `from`.
     fn handle(&self, from: u64, lane: Lane, request: Bytes) -> BoxFuture<'static, Bytes>;
 }

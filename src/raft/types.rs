@@ -1,9 +1,9 @@
-//! The Raft library's types, bound to ours, and the conversions between them.
+//! Configures openraft's generic types, and converts between them and ours, such as [`LogRecord`].
 //!
-//! Purpose: the only place that knows how a [`LogRecord`] relates to the library's entry.
-//! Callers: the adapters of this module.
-//! Invariants: conversions lose nothing; a term may have more than one leader one after another (never two at once),
-//! so an office is named by term **and** leader.
+//! Invariants:
+//! 1. Conversions are lossless.
+//! 2. A term may have several leaders in succession (never two at once), so a leadership is identified by both term and
+//!    node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +24,7 @@ use punctual_base::framing::fields::{Reader, Writer};
 use punctual_state::machine::EntryAnswer;
 use punctual_store::log::{LogBody, LogRecord, LogVote, Position};
 
-/// The type configuration for runtime `R`.
+/// openraft's type configuration for runtime `R`.
 pub(super) struct Types<R>(PhantomData<fn() -> R>);
 
 impl<R> fmt::Debug for Types<R> {
@@ -60,7 +60,7 @@ impl<R> Ord for Types<R> {
     }
 }
 
-/// An encoded batch, as the library carries it.
+/// An encoded batch of commands, used as openraft's entry payload.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct BatchBytes(pub(super) Bytes);
 
@@ -75,7 +75,7 @@ impl fmt::Display for BatchBytes {
     }
 }
 
-/// What apply answered, as the library carries it.
+/// The result of applying an entry, used as openraft's response type.
 #[derive(Clone, Default)]
 pub(super) struct Answer(pub(super) EntryAnswer);
 
@@ -120,7 +120,7 @@ impl<R: NodeRuntime> RaftTypeConfig for Types<R> {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// A fault as the library wants storage errors.
+/// Converts a fault to the error type of openraft's storage traits.
 pub(super) fn io_error(fault: &Fault) -> io::Error {
     io::Error::other(fault.to_string())
 }
@@ -186,7 +186,7 @@ pub(super) fn from_record(record: LogRecord) -> Result<RaftEntryOf, Fault> {
 const MEMBERS_FORMAT: u8 = 0xA8;
 const MEMBERS_VERSION: u8 = 1;
 
-/// Members in our own format: the sets of voters (two while a change is under way), then every node's addresses.
+/// Encodes a membership in our own format: the voter sets (two during a change), then every node's addresses.
 pub(super) fn encode_members(members: &MemberSet) -> Bytes {
     let mut w = Writer::default();
     w.u8(MEMBERS_FORMAT);
@@ -207,10 +207,10 @@ pub(super) fn encode_members(members: &MemberSet) -> Bytes {
     Bytes::from(w.finish())
 }
 
-/// The list of members that holds `node` alone, with a vote, as the state keeps it.
+/// Encodes a membership in which `node` is the only voter, in the stored format.
 ///
 /// # Errors
-/// [`Fault::Invariant`]: never for a node number from 1.
+/// [`Fault::Invariant`], which cannot happen for a node id of at least 1.
 pub fn sole_member(node: u64, address: NodeAddress) -> Result<Bytes, Fault> {
     let nodes = BTreeMap::from([(node, address)]);
     let members = MemberSet::new(vec![BTreeSet::from([node])], nodes);
@@ -268,7 +268,7 @@ pub(super) fn to_members(stored: &StoredMembers) -> Members {
     members
 }
 
-/// The membership that a [`punctual_state::machine::Applied`] holds, as the library wants it.
+/// Decodes the state machine's stored membership into openraft's type.
 pub(super) fn stored_members(applied: Option<&(Position, Bytes)>) -> Result<StoredMembers, Fault> {
     match applied {
         None => Ok(StoredMembers::default()),
@@ -279,7 +279,7 @@ pub(super) fn stored_members(applied: Option<&(Position, Bytes)>) -> Result<Stor
     }
 }
 
-/// An error that carries a fault through the library and back.
+/// Converts an openraft error to a storage fault.
 pub(super) fn fault_of(error: &(impl std::error::Error + ?Sized)) -> Fault {
     Fault::Storage {
         context: "raft".to_owned(),

@@ -1,11 +1,11 @@
-//! Snapshots and purging, in the background.
+//! Builds snapshots and purges the log in the background. The log must stay short enough to store and replay, but long
+//! enough that a returning node needs no snapshot.
 //!
-//! Purpose: keep the log short enough to replay and store, and long enough that a returning node needs no snapshot.
-//! Callers: [`super::node`](super).
 //! Invariants:
-//! 1. The log is purged only below what is durable in the state store **and** held in the kept snapshot.
-//! 2. At least [`RaftSettings::log_tail_bytes`](super::RaftSettings) of log stay, and [what a node needs that gets a snapshot](super::transfers).
-//! 3. A change of members that its leader could not finish is finished by the next one.
+//! 1. An entry is purged only if it is both durable in the state store and included in the current snapshot.
+//! 2. At least [`RaftSettings::log_tail_bytes`](super::RaftSettings) of the log remain, as well as the entries that
+//!    [snapshot receivers](super::snapshot_transfers) need.
+//! 3. If a leader cannot finish a membership change, the next leader does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,24 +19,24 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
 use punctual_base::time::Millis;
 
-/// How long whoever asked for a snapshot waits for it.
+/// How long an explicit snapshot request waits for the snapshot.
 const BUILD: Duration = Duration::from_secs(60);
-/// How often it is asked for until it is there.
+/// Interval at which a snapshot request is repeated until the snapshot exists.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 
-/// How often what is remembered of other nodes is written down.
+/// How often the other nodes' log positions are saved to disk.
 const REMEMBER: Duration = Duration::from_secs(60);
 
-/// Where the last snapshot stood.
+/// When the last snapshot was triggered, and when the peers' log positions were last saved.
 #[derive(Default)]
 struct Marks {
-    /// Applied index at the last trigger.
+    /// The applied index when the last snapshot was triggered.
     index: Option<u64>,
     at: Option<tokio::time::Instant>,
     remembered_at: Option<tokio::time::Instant>,
 }
 
-/// How much log there is, and how old the snapshot.
+/// The log's size and the snapshot's age, for metrics.
 #[derive(Default)]
 pub(super) struct Sizes {
     log_bytes: AtomicU64,
@@ -63,7 +63,7 @@ impl Sizes {
     }
 }
 
-/// Starts the task.
+/// Starts the task that builds snapshots and purges the log.
 pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     let weak = Arc::downgrade(shared);
     let pause = shared.settings.upkeep_pause();
@@ -75,7 +75,7 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
                 return;
             };
             if let Err(fault) = step(&shared, &mut marks).await {
-                // Going on without it, the log would grow until the disk is full.
+                // Stop the node, because without compaction the log would fill the disk.
                 shared.stop.because(&fault);
                 return;
             }
@@ -94,7 +94,7 @@ async fn step<R: NodeRuntime>(shared: &Shared<R>, marks: &mut Marks) -> Result<(
     }
     let status = shared.status();
     if status.is_leader() && status.members.joint {
-        // Whoever began the change may be gone; only a leader can end it. A refusal now is tried again.
+        // Finish a membership change that an earlier leader may have begun. A failure is retried in the next round.
         let _later = shared.settle_members().await;
     }
     let held = match status.last_log {
@@ -119,7 +119,7 @@ async fn step<R: NodeRuntime>(shared: &Shared<R>, marks: &mut Marks) -> Result<(
     purge(shared, shared.settings.log_tail_bytes).await
 }
 
-/// Bytes of log in `(from, to]`; from the beginning of what is held when `from` is unknown or purged.
+/// Size of the log between indexes `from` and `to`. Starts at the oldest remaining entry if `from` is `None` or purged.
 fn bytes_between<R: NodeRuntime>(
     shared: &Shared<R>,
     from: Option<u64>,
@@ -138,35 +138,35 @@ fn bytes_between<R: NodeRuntime>(
     Ok(end.saturating_sub(start))
 }
 
-/// Makes the state durable and builds an image of it.
+/// Flushes the state and triggers a snapshot.
 pub(super) async fn snapshot<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
     R::blocking(|| shared.machine.flush())?;
-    // Refused only when Raft has stopped.
+    // This fails only if Raft has stopped.
     let _stopped = shared.raft.trigger().snapshot().await;
     Ok(())
 }
 
-/// Builds an image of what is applied now, waits until it is built, and purges the log below it.
+/// Builds a snapshot of the applied state, waits for it, and then purges the log.
 pub(super) async fn snapshot_now<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
     let wanted = shared.status().applied;
     snapshot(shared).await?;
     let built = async {
         while shared.status().snapshot < wanted {
             tokio::time::sleep(ASK_AGAIN).await;
-            // Raft builds one at a time, and forgets a wish that comes meanwhile.
+            // Repeat the request, because openraft ignores it while another snapshot is being built.
             if shared.raft.trigger().snapshot().await.is_err() {
                 return;
             }
         }
     };
-    // Beyond that it goes on in the background, and so does the purge.
+    // After a timeout, the snapshot and the purge still finish in the background.
     if tokio::time::timeout(BUILD, built).await.is_ok() {
         purge(shared, shared.settings.log_tail_bytes).await?;
     }
     Ok(())
 }
 
-/// Purges all but the last `tail` bytes, as far as invariant 1 allows.
+/// Purges all but the last `tail` bytes of the log, keeping entries that are not yet flushed and in a snapshot.
 pub(super) async fn purge<R: NodeRuntime>(shared: &Shared<R>, tail: u64) -> Result<(), Fault> {
     let status = shared.status();
     let (Some(image), Some(last)) = (status.snapshot, status.last_log) else {
@@ -187,7 +187,7 @@ pub(super) async fn purge<R: NodeRuntime>(shared: &Shared<R>, tail: u64) -> Resu
         return Ok(());
     };
     let keep_from = end.saturating_sub(tail);
-    // The highest index whose entry ends at or below `keep_from`: offsets only grow, so halve.
+    // Binary search for the highest index whose entry ends at or before `keep_from`.
     let (mut low, mut high) = (first, bound.saturating_add(1));
     while low < high {
         let middle = low + (high - low) / 2;

@@ -1,7 +1,5 @@
-//! Numbers that no sound node sends.
-//!
-//! Callers: [`server`](crate::server) for requests, [`network`](crate::network) for answers. A term or an index near the end
-//! of its range would be stored and then overflow, on every start again.
+//! Checks that the terms and log indexes in peer messages are plausible. A value near the end of its range would be
+//! stored, and would then overflow on every restart.
 
 use super::{Reply, Request};
 use punctual_store::log::{LogVote, Position};
@@ -22,7 +20,7 @@ fn maybe(at: Option<&Position>) -> bool {
 }
 
 impl Request {
-    /// The term that it asks a node to follow; `None` if it does not ask for that.
+    /// The term that this request asks the receiver to adopt, if any.
     pub(crate) const fn term(&self) -> Option<u64> {
         match self {
             Self::Append { vote, .. }
@@ -39,7 +37,7 @@ impl Request {
         }
     }
 
-    /// Whether its terms and indexes can be those of a cluster.
+    /// Whether all terms and indexes in the request are within the plausible range.
     pub(crate) fn is_sound(&self) -> bool {
         match self {
             Self::Append {
@@ -75,7 +73,7 @@ impl Request {
 }
 
 impl Reply {
-    /// Whether its terms and indexes can be those of a cluster.
+    /// Whether all terms and indexes in the response are within the plausible range.
     pub(crate) fn is_sound(&self) -> bool {
         match self {
             Self::Appended(upto) => maybe(upto.as_ref().and_then(Option::as_ref)),

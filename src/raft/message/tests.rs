@@ -1,4 +1,4 @@
-//! Every message comes back as it was written, and damage never passes for a message.
+//! Tests that every peer message survives a round trip, and that damaged messages are rejected.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -154,7 +154,7 @@ fn cut_or_extended_message_is_refused() {
     }
 }
 
-/// What a newer node says beyond the words known here is refused as a whole, and named.
+/// A message with fields or variants from a newer version is rejected, with an error that says so.
 #[test]
 fn unknown_fields_and_kinds_are_named() {
     let clock = Request::Clock.encode();

@@ -1,6 +1,5 @@
-//! The sending side: one connection a (node, lane), made when first needed and again after it broke.
-//!
-//! Callers: `raft` through [`PeerTransport`].
+//! Sends requests to other nodes over TCP. It keeps one connection per node and connection kind, opened on first use
+//! and reopened after a failure.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,17 +22,17 @@ use super::presence::Presence;
 use super::stream::{Reading, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 
-/// Longest wait for a connection. It may outlast the call that began it: a handshake takes two or three round trips, and a
-/// heartbeat has time for one.
+/// Connection timeout. An attempt may outlast the request that started it, because a handshake takes two or three round
+/// trips and a heartbeat allows only one.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Pauses between calls to a node whose connection closed, in milliseconds. While its process ends, its machine may still take
-/// some.
+/// Delays in milliseconds between probes of a node whose connection closed. An exiting process may still accept a few
+/// connections.
 const PROBES: [u64; 7] = [1, 2, 4, 8, 16, 32, 64];
-/// First and longest pause after a failed connection, during which calls fail at once.
+/// Initial and maximum backoff after a failed connection attempt. Requests fail immediately during the backoff.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// See the module. Clones share the connections.
+/// A [`PeerTransport`] over TCP. Clones share the connections.
 #[derive(Clone)]
 pub struct TcpTransport {
     shared: Arc<Shared>,
@@ -46,12 +45,12 @@ struct Shared {
     links: Mutex<BTreeMap<(u64, Lane, String), Arc<Link>>>,
 }
 
-/// The way to one node on one lane.
+/// The connection and reconnect state for one node and connection kind.
 #[derive(Default)]
 struct Link {
-    /// Held while connecting, so that calls wait for one attempt instead of making their own.
+    /// Locked while connecting, so that concurrent requests share one attempt.
     state: Arc<tokio::sync::Mutex<LinkState>>,
-    /// The node was reached once. One that never was may be reachable by others, whatever its machine says to this one.
+    /// Whether a connection ever succeeded. If not, a refused connection does not prove that the node is down.
     was_open: AtomicBool,
 }
 
@@ -66,22 +65,23 @@ struct Connection {
     queue: mpsc::Sender<Frame>,
     pending: Mutex<BTreeMap<u64, oneshot::Sender<Bytes>>>,
     next: AtomicU64,
-    /// Frames received: a call that sees none until its deadline gives the connection up.
+    /// Number of frames received. If none arrives before a request times out, the connection is closed.
     heard: AtomicU64,
-    /// When the last call was made.
+    /// When the last request was sent.
     used: Mutex<Instant>,
     broken: AtomicBool,
     tasks: Mutex<Vec<AbortOnDrop>>,
 }
 
 impl TcpTransport {
-    /// For the node that `presence` names; tasks run on `rt`.
+    /// Creates a transport for the given local node, with its tasks on `rt`.
     #[must_use]
     pub fn new(presence: Presence, rt: Arc<dyn Runtime>) -> Self {
         Self::forwarding_on(presence, Arc::clone(&rt), rt)
     }
 
-    /// [`Self::new`] with the tasks of [`Lane::Forward`] on `forward_rt`, so that a forwarded request stays on the API's threads.
+    /// Like [`Self::new`], but runs forwarding connections on `forward_rt`, so that forwarded requests stay on the
+    /// API's threads.
     #[must_use]
     pub fn forwarding_on(
         presence: Presence,
@@ -153,7 +153,7 @@ impl PeerTransport for TcpTransport {
                 let until = Instant::now() + CONNECT;
                 let made = shared.connection(&link, to, lane, &address, until).await;
                 if let Ok(connection) = made {
-                    // The other end of its queue goes when it breaks, or is left for another one.
+                    // The write queue closes when the connection breaks or is replaced.
                     let queue = connection.queue.clone();
                     let was_broken = connection.is_broken();
                     drop(connection);
@@ -170,12 +170,12 @@ impl PeerTransport for TcpTransport {
     }
 }
 
-/// Whether a machine says that nobody listens at `address`. One that is silent does not say so.
+/// Whether connections to `address` are actively refused. A timeout does not count.
 async fn is_refused(address: &str) -> bool {
     for pause in PROBES {
         match timeout(CONNECT, TcpStream::connect(address)).await {
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
-            // A listener that is being closed takes a connection, or takes and resets it.
+            // A listener that is closing may still accept or reset a connection, so try again.
             Ok(_) => sleep(Duration::from_millis(pause)).await,
             Err(_) => return false,
         }
@@ -193,7 +193,7 @@ impl Shared {
 
     fn link(&self, to: u64, lane: Lane, address: &str) -> Arc<Link> {
         let mut links = self.links.lock();
-        // A node that moved keeps one link: its old address is of no use any more.
+        // If the node's address has changed, drop the link to its old address.
         links.retain(|(id, l, a), _| !(*id == to && *l == lane && a != address));
         Arc::clone(links.entry((to, lane, address.to_owned())).or_default())
     }
@@ -264,7 +264,7 @@ impl Shared {
 }
 
 impl Shared {
-    /// A connection that is welcome on the other side.
+    /// Opens a connection and completes the handshake.
     async fn open(&self, to: u64, lane: Lane, address: &str) -> Result<Stream, String> {
         let own = &self.presence;
         let stream = TcpStream::connect(address).await.and_then(plain);
@@ -310,7 +310,7 @@ impl Connection {
         connection
     }
 
-    /// Whether the other side still reads. One that was idle for long is about to be closed there.
+    /// Whether the connection can carry a new request. After a long idle time, the other side may be about to close it.
     fn is_usable(&self) -> bool {
         let idle = self.pending.lock().is_empty() && self.used.lock().elapsed() > IDLE / 2;
         !idle && !self.is_broken()
@@ -320,7 +320,7 @@ impl Connection {
         self.broken.load(Ordering::Acquire)
     }
 
-    /// No new calls; those in hand are told that no answer will come.
+    /// Marks the connection as broken and fails all pending requests.
     fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
         self.pending.lock().clear();
@@ -356,7 +356,7 @@ impl Connection {
                 ));
             }
         }
-        // Broken between the two: the reader cleared the calls before this one was in.
+        // If the connection broke just before this request was registered, nothing else would fail the request.
         if self.is_broken() {
             return Err(PeerError::Lost(
                 "the connection to the other node was lost".into(),
@@ -382,7 +382,7 @@ impl Connection {
     }
 }
 
-/// Forgets a call, and tells the other side when its answer is no longer wanted.
+/// On drop, unregisters a request, and cancels it on the other node if it is still pending.
 struct CallGuard<'a> {
     connection: &'a Connection,
     call: u64,
@@ -427,7 +427,7 @@ async fn read_answers(reader: Reading, lane: Lane, connection: std::sync::Weak<C
     }
 }
 
-/// For callers that wait on nothing else: a bounded pause used by tests.
+/// Awaits `future`, or returns `None` after `limit`.
 #[cfg(test)]
 pub(super) async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(limit, future).await.ok()

@@ -1,6 +1,5 @@
-//! Frames: what goes over a connection after its handshake.
-//!
-//! Callers: `connect`, `listen`. See the module above for the layout.
+//! Reads and writes the frames that a peer connection carries after its handshake. The parent module describes the
+//! layout.
 
 use std::io;
 use std::time::Duration;
@@ -14,14 +13,14 @@ use super::super::transport::Lane;
 
 /// Bytes of a frame between its length and its body.
 const HEAD: usize = 9;
-/// How long one frame may take to arrive, and how long the other side may take none of the bytes that wait for it.
+/// Timeout for receiving one frame, and for a write that makes no progress.
 pub(super) const FRAME: Duration = Duration::from_secs(30);
-/// How long a connection may stay without a call before the listener closes it. Callers leave it earlier.
+/// The listener closes a connection that is idle for this long. The connecting side stops using it earlier.
 pub(super) const IDLE: Duration = Duration::from_secs(300);
-/// Frames waiting to be written on one connection; a full queue makes callers wait.
+/// Maximum number of frames queued for writing on one connection. Senders wait while the queue is full.
 pub(super) const WRITES_MAX: usize = 256;
 
-/// Largest body on a lane, headers of the messages included.
+/// Maximum frame body size for a connection kind, including the message's own headers.
 pub(super) const fn body_max(lane: Lane) -> usize {
     const MIB: usize = 1024 * 1024;
     match lane {
@@ -34,7 +33,6 @@ pub(super) const fn body_max(lane: Lane) -> usize {
     }
 }
 
-/// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
@@ -43,7 +41,7 @@ pub(super) enum Kind {
     Cancel = 2,
 }
 
-/// One frame.
+/// One request, response or cancellation on a peer connection.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
     pub(super) kind: Kind,
@@ -69,7 +67,7 @@ impl Frame {
     }
 }
 
-/// A frame whose body is still on its way.
+/// The header of a frame whose body has not been read yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) kind: Kind,
@@ -79,7 +77,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Reads what stands before a body of at most `max` bytes.
+    /// Reads a frame header, and fails if the body is larger than `max` bytes.
     pub(super) async fn read<S>(stream: &mut S, max: usize) -> io::Result<Self>
     where
         S: AsyncRead + Unpin,
@@ -103,7 +101,7 @@ impl Head {
         })
     }
 
-    /// Reads the rest.
+    /// Reads the frame's body.
     pub(super) async fn with_body<S>(self, stream: &mut S) -> io::Result<Frame>
     where
         S: AsyncRead + Unpin,

@@ -1,9 +1,9 @@
-//! The handshake: who calls, who answers, and that both know the cluster's secret.
+//! Implements the handshake in which two nodes identify themselves and prove that they know the cluster's secret. The
+//! parent module describes the layout.
 //!
-//! Callers: `connect` ([`call`]), `listen` ([`Call::receive`], [`Call::answer`]). See the module above for the layout.
 //! Invariants:
-//! 1. Neither side acts on what the other one says before that has proven itself over every byte of both sides.
-//! 2. Each side draws a number for each handshake, so a recorded one is of no use.
+//! 1. Neither side acts on the other's message before checking its proof, which covers every byte sent by both sides.
+//! 2. Each side uses a new nonce for each handshake, so a recorded handshake cannot be replayed.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -18,38 +18,39 @@ use punctual_base::framing::fields::{Reader, Writer};
 
 /// First bytes of a connection.
 const MAGIC: [u8; 4] = *b"PNCT";
-/// Versions of the protocol that are spoken here.
+/// Protocol versions that this node supports.
 const VERSIONS: RangeInclusive<u8> = 4..=4;
-/// Longest introduction, in bytes; a cluster's name is far shorter.
+/// Maximum size of a [`HandshakeHello`] in bytes. This leaves ample space for the cluster name.
 const HELLO_MAX: usize = 1_024;
-/// How a listener that expects TLS begins its refusal; no [`Welcome`] may get this number.
+/// First byte of a TLS alert, which a TLS listener sends to a plain TCP client. No [`HandshakeStatus`] may use this
+/// value.
 const TLS_ALERT: u8 = 21;
-/// Bytes of an [`Answer`].
+/// Encoded size of a [`HandshakeResponse`].
 const ANSWER: usize = 34;
 
-/// What the listener says to a handshake.
+/// Whether the listener accepts a connection, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Welcome {
-    /// Come in.
     Ok = 0,
-    /// Another version of the protocol. Says nothing else, because the caller could not read it.
+    /// There is no common protocol version. Nothing follows this byte, because the caller could not decode it.
     Version = 1,
-    /// Another cluster.
+    /// The caller belongs to another cluster.
     Cluster = 2,
-    /// Meant for another node.
+    /// The caller expected another node at this address.
     Node = 3,
-    /// The caller expects another data directory here than this node has.
+    /// The listener's data directory is not the one that the caller has recorded.
     Replaced = 4,
-    /// The caller has another data directory than the one known here under its number.
+    /// The caller's data directory is not the one that the listener has recorded for its node id.
     Stranger = 5,
-    /// The caller cannot read what this cluster writes.
+    /// The caller does not support the cluster's feature level.
     TooOld = 6,
-    /// This node cannot read what the caller's cluster writes.
+    /// The listener does not support the cluster's feature level.
     TooOldHere = 7,
     /// The caller was removed from the cluster.
     Removed = 8,
-    /// The caller is no member, names no cluster, and there is no secret that it could know.
+    /// The caller is not a member and sent no matching cluster id, and no secret or TLS is configured to authenticate
+    /// it.
     Unknown = 9,
 }
 
@@ -71,7 +72,7 @@ const LOST_ITS_DATA: &str = "the other node came back with another data director
     never used";
 
 impl Welcome {
-    /// For the caller: why it was refused. "It" is the listener.
+    /// The error message for the connecting node.
     pub(super) const fn to_caller(self) -> &'static str {
         match self {
             Self::Ok => "welcome",
@@ -93,7 +94,7 @@ impl Welcome {
         }
     }
 
-    /// For the listener's own log. "It" is the caller.
+    /// The log message for the listening node.
     pub(super) const fn to_listener(self) -> &'static str {
         match self {
             Self::Ok | Self::Version | Self::Cluster => self.to_caller(),
@@ -118,29 +119,29 @@ impl Welcome {
     }
 }
 
-/// Who connects, to whom and for what.
+/// The first handshake message, which identifies the caller, the expected listener and the connection kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) lane: Lane,
     pub(super) from: u64,
     pub(super) to: u64,
-    /// The caller's birth.
+    /// The caller's data directory id.
     pub(super) from_birth: u64,
-    /// The birth that the caller knows of the node it calls; 0: none yet.
+    /// The listener's data directory id as recorded by the caller, or 0 if unknown.
     pub(super) to_birth: u64,
-    /// The highest feature level that the caller reads.
+    /// The highest feature level that the caller supports.
     pub(super) reads: u16,
-    /// The feature level of its cluster, as far as it knows: what the node it calls must read.
+    /// The cluster's feature level as known to the caller. The listener must support it.
     pub(super) needs: u16,
-    /// The name of its cluster.
+    /// The name of the caller's cluster.
     pub(super) cluster: String,
-    /// The number that its cluster drew; 0: none yet.
+    /// The cluster's random id, or 0 if it has none yet.
     pub(super) cluster_id: u64,
-    /// Drawn for this handshake.
+    /// Random for each handshake.
     pub(super) nonce: [u64; 2],
 }
 
-/// The highest version of the protocol that is spoken here and by a peer that speaks `theirs`.
+/// The highest protocol version that both this node and the peer support.
 pub(super) fn common_version(theirs: &RangeInclusive<u8>) -> Option<u8> {
     let version = *VERSIONS.end().min(theirs.end());
     (VERSIONS.contains(&version) && theirs.contains(&version)).then_some(version)
@@ -170,7 +171,7 @@ impl Hello {
         out
     }
 
-    /// What follows the fields known here belongs to a newer version, which is not spoken then.
+    /// Decodes the message. Trailing bytes are ignored, because they belong to a newer protocol version.
     fn decode(body: Bytes) -> Result<Self, Fault> {
         let mut r = Reader::new(body, "handshake");
         Ok(Self {
@@ -201,17 +202,17 @@ fn lane_of(byte: u8) -> Option<Lane> {
     Lane::ALL.into_iter().find(|lane| lane_byte(*lane) == byte)
 }
 
-/// What the listener says of itself. All but `welcome` is zero in a refusal.
+/// The listener's handshake message. A rejection carries only `status` and `nonce`; the other fields are zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) welcome: Welcome,
-    /// The version to speak.
+    /// The negotiated protocol version.
     pub(super) version: u8,
-    /// The listener's birth.
+    /// The listener's data directory id.
     pub(super) birth: u64,
-    /// The number that its cluster drew; 0: none yet.
+    /// The cluster's random id, or 0 if it has none yet.
     pub(super) cluster_id: u64,
-    /// Drawn for this handshake, in refusals too.
+    /// Random for each handshake, including rejected ones.
     pub(super) nonce: [u64; 2],
 }
 
@@ -248,10 +249,10 @@ pub(super) async fn say<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> 
     stream.flush().await
 }
 
-/// The calling side: says `hello` and answers what the listener, proven, says to it.
+/// Runs the connecting side of the handshake, and returns the listener's authenticated response.
 ///
 /// # Errors
-/// In words: the connection broke, or the listener does not know the secret.
+/// Returns a message if the connection breaks or the listener does not know the secret.
 pub(super) async fn call<S>(
     stream: &mut S,
     hello: &Hello,
@@ -293,17 +294,17 @@ where
     Ok(answer)
 }
 
-/// What a caller said, nothing of it proven yet.
+/// A received handshake message that has not been authenticated yet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Call {
     pub(super) hello: Hello,
     pub(super) version: u8,
-    /// The bytes of it.
+    /// The message's raw bytes, which the proofs cover.
     said: Vec<u8>,
 }
 
 impl Call {
-    /// The listening side: reads a handshake. `Err(None)`: not our protocol, say nothing.
+    /// Reads the caller's first message. `Err(None)` means that it is not this protocol and gets no response.
     pub(super) async fn receive<S>(stream: &mut S) -> Result<Self, Option<Welcome>>
     where
         S: AsyncRead + Unpin,
@@ -334,7 +335,7 @@ impl Call {
         })
     }
 
-    /// Says `answer` and lets the caller prove itself; whether it did.
+    /// Sends the response, and returns whether the caller then proved that it knows the secret.
     pub(super) async fn answer<S>(
         &self,
         stream: &mut S,

@@ -1,10 +1,10 @@
-//! The receiving side: accepts peers and hands their requests to the node.
+//! Accepts connections from other nodes and passes their requests to this node's handler.
 //!
-//! Callers: `node` starts one listener a node. Invariants:
-//! 1. Nothing but the handshake is read from whoever has not proven itself.
-//! 2. Every wait for the other side has an end: the handshake, a frame, and a connection on which nothing is asked.
-//! 3. The memory of requests is bounded, for all connections of a lane together and for each.
-//! 4. Whoever has not proven itself keeps nobody out: when there is no room, the oldest of them makes way.
+//! Invariants:
+//! 1. Only the handshake is read from an unauthenticated peer.
+//! 2. Handshakes, frames and idle connections all have timeouts.
+//! 3. Memory for requests is limited per connection, and across all connections of a kind.
+//! 4. Unauthenticated connections cannot lock members out. At the connection limit, the oldest of them is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -24,11 +24,11 @@ use super::presence::Presence;
 use super::stream::{Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
 
-/// Most connections at once: four lanes from each of a few nodes, with room for reconnects.
+/// Maximum number of open connections. Each peer needs four, and the rest allows for reconnects.
 pub const CONNECTIONS_MAX: u16 = 256;
-/// Longest handshake. A caller waits for one second.
+/// The listener's handshake timeout. The connecting side gives up after one second.
 const HANDSHAKE: Duration = Duration::from_secs(2);
-/// Requests in hand on one connection; reading waits above it.
+/// Maximum number of requests in progress on one connection. Reading pauses at the limit.
 const fn calls_max(lane: Lane) -> usize {
     match lane {
         // Long polls of many workers may be forwarded over one connection.
@@ -37,7 +37,8 @@ const fn calls_max(lane: Lane) -> usize {
         Lane::Log | Lane::Snapshot => 64,
     }
 }
-/// KiB of requests in hand on all connections of a lane; each may have half of it. Reading waits above it.
+/// Memory limit in KiB for requests in progress on all connections of a kind. One connection may use half. Reading
+/// pauses at the limit.
 const fn kib_max(lane: Lane) -> u32 {
     match lane {
         Lane::Control => 8 * 1_024,
@@ -47,23 +48,22 @@ const fn kib_max(lane: Lane) -> u32 {
     }
 }
 
-/// What a listener is made of.
+/// The dependencies of a peer listener.
 pub struct ListenParts {
-    /// This node.
     pub presence: Presence,
-    /// Who answers.
+    /// Handles the incoming requests.
     pub handler: Arc<dyn PeerHandler>,
-    /// Where tasks run.
     pub rt: Arc<dyn Runtime>,
-    /// Where forwarded requests are read and handled, so that they never delay a heartbeat.
+    /// The runtime for forwarded API requests. It is separate so that they never delay a heartbeat.
     pub forward_rt: Arc<dyn Runtime>,
 }
 
 struct Listener {
     parts: ListenParts,
-    /// What is left of [`kib_max`]. A lane has its own, so that forwarded requests never hold back a heartbeat.
+    /// The unused part of [`kib_max`] for each connection kind. Separate budgets keep forwarded requests from delaying
+    /// heartbeats.
     kib: BTreeMap<Lane, Arc<Semaphore>>,
-    /// Numbers of the connections whose handshake is not over.
+    /// Ids of the connections that have not completed their handshake.
     unproven: Mutex<BTreeSet<u64>>,
 }
 
@@ -71,7 +71,7 @@ fn kib(count: u32) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(count as usize))
 }
 
-/// Serves peers on `socket` until the answered task is aborted or dropped; then every connection ends.
+/// Serves peers on `socket` until the returned task is aborted or dropped, which closes every connection.
 #[must_use]
 pub fn listen(socket: TcpListener, parts: ListenParts) -> TaskHandle {
     let rt = Arc::clone(&parts.rt);
@@ -114,7 +114,7 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
                 registry.lock().remove(&mine);
             }
         };
-        // Locked over the spawn: the task may end before its handle is in.
+        // Hold the lock while spawning, or the task could finish before its handle is registered.
         let mut registry = connections.lock();
         let handle = listener.parts.rt.spawn("peer connection", Box::pin(task));
         registry.insert(mine, handle.into());
@@ -163,7 +163,7 @@ async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
         return Some(stream);
     };
     let secured = tls.answer(stream).await;
-    // Who only looks whether the port is open is not worth a line.
+    // Log only real TLS errors, not port probes that just connect and close.
     if let Err(error) = &secured
         && error.kind() == ErrorKind::InvalidData
     {
@@ -172,10 +172,11 @@ async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
     secured.ok()
 }
 
-/// Permits that one request holds until it is answered.
+/// The memory permits that a request holds until its response is sent.
 type Taken = Vec<OwnedSemaphorePermit>;
 
-/// The next frame, with its place in each of `room`. `None`: the connection is over.
+/// Reads the next frame, after reserving memory for it from each semaphore. Returns `None` when the connection has
+/// ended.
 async fn next<S>(reader: &mut S, lane: Lane, room: &[Arc<Semaphore>]) -> Option<(Frame, Taken)>
 where
     S: AsyncRead + Unpin,
@@ -193,7 +194,8 @@ where
     Some((frame.ok()?.ok()?, taken))
 }
 
-/// Waits for the first byte of a frame, for as long as something is asked; `false` when nothing was for [`IDLE`].
+/// Waits for the next frame's first byte. Returns `false` if the connection closes, or is idle for [`IDLE`] with no
+/// request in progress.
 async fn wakes<S>(reader: &mut S, is_asked: impl Fn() -> bool) -> bool
 where
     S: AsyncBufRead + Unpin,
@@ -235,7 +237,7 @@ async fn requests(
                 let Ok(permit) = Arc::clone(&in_hand).acquire_owned().await else {
                     return;
                 };
-                // Handed over in order of arrival; the answers may overtake each other.
+                // Requests reach the handler in order of arrival, but responses may be sent in any order.
                 let answer = handler.handle(hello.from, hello.lane, frame.body);
                 let (queue, registry) = (queue.clone(), Arc::downgrade(&calls));
                 let call = frame.call;
@@ -304,7 +306,7 @@ mod tests {
     async fn a_connection_ends_when_nothing_is_asked_on_it() {
         let (_peer, here) = tokio::io::duplex(1_024);
         let (mut reader, begun) = (BufReader::new(here), Instant::now());
-        // A long poll is in hand at first.
+        // Simulate a long poll that is in progress during the first idle period.
         let was_asked = AtomicBool::new(true);
         let is_asked = || was_asked.swap(false, Ordering::SeqCst);
         assert!(!wakes(&mut reader, is_asked).await);

@@ -1,6 +1,5 @@
-//! Both sides of a handshake, and what each concludes from it, over any stream.
-//!
-//! Callers: `connect` and `listen` over sockets; the simulation through [`Presence::visit`].
+//! Runs either side of a peer handshake over any stream, and decides whether the connection may be used. Both the TCP
+//! transport and the simulation use it.
 
 use super::super::transport::Lane;
 use super::handshake::{self, Call, Hello, Welcome, say};
@@ -10,7 +9,7 @@ use punctual_base::canary::planted;
 use punctual_base::rt::Runtime;
 
 impl Presence {
-    /// The calling side. The error says why nothing may follow.
+    /// Runs the connecting side of a handshake. The error explains why the connection must not be used.
     pub(super) async fn call(
         &self,
         stream: &mut Stream,
@@ -33,7 +32,8 @@ impl Presence {
         }
     }
 
-    /// The listening side. What comes of a refusal is the caller's affair: whatever it says, this node goes on.
+    /// Runs the listening side of a handshake, and returns `None` on rejection. Nothing that the caller sends can stop
+    /// this node.
     pub(super) async fn hear(&self, stream: &mut Stream, rt: &dyn Runtime) -> Option<Hello> {
         let call = match Call::receive(stream).await {
             Ok(call) => call,
@@ -68,7 +68,8 @@ impl Presence {
         None
     }
 
-    /// A handshake in memory with `host`, which is taken for node `to`. Answers whether this side goes on, and whether that one does.
+    /// Runs an in-memory handshake with `host`, expected to be node `to`. Returns whether this side and `host` each
+    /// accept it.
     pub async fn visit(&self, host: &Self, to: u64, rt: &dyn Runtime) -> (bool, bool) {
         let (here, there) = tokio::io::duplex(2_048);
         let calling = async {

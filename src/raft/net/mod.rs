@@ -1,32 +1,36 @@
-//! Peer transport over TCP.
+//! Implements the peer transport over TCP: [`TcpTransport`] sends requests, and [`listen()`] receives them.
 //!
-//! Purpose: [`PeerTransport`] and the listener that calls a [`PeerHandler`], on real sockets.
-//! Callers: `node` makes a [`TcpTransport`] and a [`listen`]er; `raft` knows only the traits.
 //! Invariants:
-//! 1. One connection a (node, lane), so that heartbeats, entries, snapshots and forwards never queue behind each other.
-//! 2. Every call has a deadline; a connection on which a call ran into its deadline without a single byte from the other
-//!    side is given up, so that a vanished machine is noticed.
-//! 3. A frame is bounded by its lane before it is read into memory; calls in hand are bounded a connection.
-//! 4. Both sides name this cluster, this node and a protocol version that both know, and prove that they know the secret of
-//!    the cluster, before anything else is exchanged. Without a secret, see [`Presence`] for who is let in.
-//! 5. Nothing is exchanged with a node whose data directory is another one than the first met under its number (it has
-//!    forgotten its votes), that was removed, or that cannot read what the cluster writes (its feature level: see
-//!    [`punctual_base::record`]). A node stops when most others tell it so, and never by what a caller says.
+//! 1. Each node and connection kind has its own connection, so that heartbeats, entries, snapshots and forwarded
+//!    requests never queue behind each other.
+//! 2. Every request has a deadline. If nothing at all arrives before it, the connection is closed, so that a dead
+//!    machine is noticed.
+//! 3. A frame's size is checked before it is read into memory. Each connection has a limit on requests in progress.
+//! 4. Before anything else, both sides agree on the cluster, the node and the protocol version, and prove that they
+//!    know the cluster's secret. See [`LocalPeer`] for who may connect without a secret.
+//! 5. A node is rejected if its data directory has changed (so it has forgotten its votes), if it was removed, or if it
+//!    does not support the cluster's feature level ([`punctual_base::record`]). A node stops when most others reject
+//!    it, and never because of an incoming connection.
 //!
 //! Handshake (little-endian):
 //!
-//! 1. The caller: `"PNCT" | newest version u8 | oldest version u8 | len u16 | lane u8 | from u64 | to u64 | from's birth u64 |
-//!    to's birth u64, 0 if unknown | level read u16 | level needed u16 | cluster (len u32, text) | cluster's number u64, 0 if
-//!    none yet | two random u64`.
-//! 2. The listener: [`handshake::Welcome`] as u8, and unless that is `Version`, `version to speak u8 | birth u64 | cluster's
-//!    number u64 | two random u64`, all but the last zero in a refusal; then two proofs of 32 bytes, by each of its secrets.
-//! 3. The caller: a proof of 32 bytes, by a secret that the listener has shown to know; also after a refusal.
+//! ```text
+//! 1. caller:   "PNCT" | newest version u8 | oldest version u8 | len u16 | connection kind u8 | from u64 | to u64
+//!              | from's directory id u64 | to's directory id u64 (0 if unknown) | supported level u16
+//!              | required level u16 | cluster name (len u32, text) | cluster id u64 (0 if none yet) | nonce 2 x u64
+//! 2. listener: status u8 | version u8 | directory id u64 | cluster id u64 | nonce 2 x u64 | proofs 2 x 32 bytes
+//! 3. caller:   proof 32 bytes
+//! ```
 //!
-//! A proof is HMAC-SHA256 over the side that makes it and the bytes of steps 1 and 2. Then frames go both ways: `len u32 |
-//! kind u8 | call u64 | body` (`len` counts what follows it).
+//! If the [`handshake::HandshakeStatus`] is `Version`, nothing follows it. In other rejections, the version and ids are
+//! zero. The listener sends one proof for each of its secrets. The caller proves one of those secrets, even after a
+//! rejection.
 //!
-//! With [`PeerTls`] all of this is inside mutual TLS. Without it nothing is encrypted, and what follows the handshake is not
-//! signed: the network must keep out who could read or change packets.
+//! A proof is an HMAC-SHA256 of the sender's side and the bytes of steps 1 and 2. Frames then go both ways as
+//! `len u32 | kind u8 | request id u64 | body`, where `len` counts the bytes after it.
+//!
+//! With [`PeerTls`], all of this runs inside mutual TLS. Without it, nothing is encrypted and frames are not signed, so
+//! the network itself must prevent eavesdropping and tampering.
 
 mod connect;
 mod frame;

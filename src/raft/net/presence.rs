@@ -1,12 +1,13 @@
-//! Who a node is to the others, by number, by data directory and by cluster; and what their refusals mean to it.
+//! Holds this node's identity (node id, data directory id and cluster), decides which peers may connect, and reacts
+//! when other nodes reject this one. [`DirectoryIds`] explains why data directories are identified.
 //!
-//! Callers: `connect` and `listen` in every handshake; `node` at start. See [`Births`] for why.
 //! Invariants:
-//! 1. What a caller says never ends this node. It ends when more than half of the other members, called at their own
-//!    addresses, refuse it for good.
-//! 2. The birth of a node is noted only when that node is a member. Removed is who was one, in an earlier list than this
-//!    node's present one; not who is missing from it.
-//! 3. Without a secret or TLS, a node that has members takes calls only from them and from nodes that name its cluster.
+//! 1. An incoming connection never stops this node. It stops only if more than half of the other members, contacted at
+//!    their own addresses, reject it permanently.
+//! 2. A node's data directory id is recorded only while it is a member. A node counts as removed only if it was in an
+//!    earlier membership, not merely because it is missing from the current one.
+//! 3. Without a secret or TLS, a node in a cluster accepts connections only from members and from nodes that send its
+//!    cluster id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -28,39 +29,42 @@ use punctual_base::rt::{Runtime, TaskHandle, blocking};
 use punctual_state::machine::Applied;
 use punctual_store::log::births::{Births, Met};
 
-/// Why the others refuse a node for good.
+/// The reason why the other members permanently reject a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// They know its number by another data directory.
+    /// The others have recorded a different data directory for this node id.
     Replaced,
-    /// The cluster writes what it cannot read.
+    /// The node does not support the cluster's feature level.
     TooOld,
-    /// It was removed from the cluster.
+    /// The node was removed from the cluster.
     Removed,
 }
 
-/// Called when the other members refuse this one for good; the number is that of one of them. Production ends the process.
+/// Called when most other members permanently reject this node, with the id of one of them. In production, it ends the
+/// process.
 pub type OnRefused = Arc<dyn Fn(Refusal, u64) + Send + Sync>;
 
-/// How often members that were not met are greeted, and all by a node that is left out: it may have been removed.
+/// Interval between handshakes with members not seen yet. An isolated node contacts all members, because it may have
+/// been removed.
 const GREET_EVERY: Duration = Duration::from_secs(1);
-/// Everybody is greeted in every so manieth round: who was removed, or came back without its data, learns it then.
+/// Once per this many rounds, all members are contacted, so that a removed or wiped node finds out.
 const EVERYBODY: u32 = 10;
-/// How long one of them may take.
+/// Timeout of a periodic handshake.
 const GREET: Duration = Duration::from_secs(1);
 
-/// What a node knows of its cluster at a moment.
+/// A node's current knowledge of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// The cluster's feature level.
     pub level: u16,
-    /// The number that the cluster drew; 0: none yet.
+    /// The cluster's random id, or 0 if it has none yet.
     pub cluster_id: u64,
-    /// The committed members, or who is to found the cluster; empty for a node that waits to be added.
+    /// The committed members, or the initial nodes of a new cluster. Empty on a node that is waiting to be added.
     pub members: BTreeSet<u64>,
-    /// The log entry that made them members; `None` before the first.
+    /// Log index of the membership entry, or `None` before the first one.
     pub members_at: Option<u64>,
-    /// `members` may name nodes that have yet to join. Their births are not noted, or they would later count as removed.
+    /// Whether `members` may include nodes that have not joined yet. Their data directory ids are not recorded, or they
+    /// would later count as removed.
     pub is_tentative: bool,
 }
 
@@ -74,7 +78,7 @@ impl Standing {
                 ..Self::default()
             };
         };
-        // Bytes that cannot be read name nobody: the node would not have started with them.
+        // Decoding should not fail here, because the node would not have started with an unreadable membership.
         let stored = stored_members(applied.membership.as_ref()).unwrap_or_default();
         Self {
             members: stored.nodes().map(|(id, _)| *id).collect(),
@@ -84,31 +88,31 @@ impl Standing {
     }
 }
 
-/// Who refuses this node for good, among those it has called.
+/// The members that have permanently rejected this node's connections, with their reasons.
 pub type Refusals = Arc<Mutex<BTreeMap<u64, Refusal>>>;
 
 #[derive(Clone)]
 pub struct Presence {
-    /// This node.
+    /// This node's id.
     pub id: u64,
-    /// Name of its cluster.
+    /// The cluster's name.
     pub cluster: String,
-    /// Its data directory, and those of the others.
+    /// The data directory ids of this node and the other members.
     pub births: Arc<Births>,
-    /// What its cluster knows and strangers do not.
+    /// The shared secrets that authenticate the cluster's nodes.
     pub secrets: PeerSecrets,
     /// `None`: plain TCP.
     pub tls: Option<Arc<dyn PeerTls>>,
-    /// What it knows of its cluster now.
+    /// Returns this node's current view of the cluster.
     pub standing: Arc<dyn Fn() -> Standing + Send + Sync>,
-    /// Who refuses it; empty at first.
+    /// The rejections received so far. Initially empty.
     pub refusals: Refusals,
-    /// What to do when most others do.
+    /// Called when most other members reject this node.
     pub on_refused: OnRefused,
 }
 
 impl Presence {
-    /// The number of this node's cluster, 0 if it has none yet: by the state, or by the data directory while the state is
+    /// The cluster's id, or 0 if it has none yet. Prefers the id saved in the data directory, because the state may lag
     /// behind.
     pub(super) fn cluster_id(&self, now: &Standing) -> u64 {
         match self.births.cluster() {
@@ -133,7 +137,8 @@ impl Presence {
         }
     }
 
-    /// Whether who says `hello` may come in. Changes nothing: nothing of it is proven yet.
+    /// Decides whether the sender of `hello` may connect. Has no side effects, because `hello` is not authenticated
+    /// yet.
     fn judge(&self, hello: &Hello) -> Welcome {
         let now = (self.standing)();
         let own = self.cluster_id(&now);
@@ -145,7 +150,7 @@ impl Presence {
         let known = self.births.of(hello.from);
         let is_other_disk =
             known.is_some_and(|birth| birth != hello.from_birth) && !planted("wiped_node_votes");
-        // An empty node knows itself and the others only by name.
+        // An empty node knows only the configured `node_id`s, not the internal ids that replacement nodes got.
         let is_succeeded = !now.members.contains(&hello.from)
             && now.members.iter().any(|id| name_of(*id) == hello.from);
         if has_to_prove
@@ -158,7 +163,7 @@ impl Presence {
         if !is_meant || hello.from == self.id {
             return Welcome::Node;
         }
-        // First whether the caller counts at all: what this node's log advises must not be up to strangers.
+        // Reject unknown callers first, so that outsiders cannot make this node log misleading recovery advice.
         let waits = own == 0 && now.members.is_empty() && now.members_at.is_none();
         if !(waits || named || has_to_prove || now.members.contains(&hello.from)) {
             return Welcome::Unknown;
@@ -181,7 +186,8 @@ impl Presence {
         Welcome::Ok
     }
 
-    /// Whether `node` was a member and is not one any more. A list that is older than the newest one seen proves nothing.
+    /// Whether `node` was a member and no longer is. Returns `false` if the given membership is older than the newest
+    /// one seen.
     fn has_removed(&self, node: u64, now: &Standing) -> bool {
         let is_newest = now
             .members_at
@@ -189,7 +195,7 @@ impl Presence {
         is_newest && !now.members.contains(&node) && self.births.of(node).is_some()
     }
 
-    /// The answer to `call`. Who is refused learns nothing of this node.
+    /// Builds the response to a handshake. A rejection reveals nothing about this node.
     pub(super) fn answer(&self, call: &Call, nonce: [u64; 2]) -> Answer {
         let welcome = self.judge(&call.hello);
         let refusal = Answer {
@@ -210,7 +216,8 @@ impl Presence {
         }
     }
 
-    /// Whether `birth` is the one that is known of `node`, or the first. Noted if `node` is a member.
+    /// Returns whether the data directory id is the one recorded for `node`, or the first one seen. Records it if
+    /// `node` is a member.
     pub(super) async fn meet(&self, rt: &dyn Runtime, node: u64, birth: u64) -> bool {
         if let Some(known) = self.births.of(node) {
             return known == birth;
@@ -231,7 +238,8 @@ impl Presence {
         }
     }
 
-    /// Takes what node `by` answered when it was called, and stops this node when most others refuse it for the same reason.
+    /// Records the handshake status from node `by`, and stops this node if most other members reject it for the same
+    /// reason.
     pub(super) fn heed(&self, by: u64, welcome: Welcome) {
         let refusal = match welcome {
             Welcome::Stranger => Refusal::Replaced,
@@ -257,7 +265,7 @@ impl Presence {
         }
     }
 
-    /// Keeps the number of the cluster beside the births, once the state has it.
+    /// Saves the cluster id in the data directory, once the replicated state has one.
     async fn keep_cluster(&self, rt: &dyn Runtime) {
         let drawn = (self.standing)().cluster_id;
         if drawn == 0 || self.births.cluster() != 0 {
@@ -270,8 +278,8 @@ impl Presence {
     }
 }
 
-/// Greets every one of `members` once, at the same time. A node that came back without its data learns it here, before
-/// it takes part in anything.
+/// Performs a handshake with all `members` concurrently. A node that has lost its data finds out here, before it joins
+/// in Raft.
 pub fn introduce(
     transport: &TcpTransport,
     id: u64,
@@ -282,14 +290,14 @@ pub fn introduce(
         .map(|(node, address)| transport.greet(*node, address, GREET))
         .collect();
     Box::pin(async move {
-        // Whoever does not answer is met later.
+        // Members that do not respond are contacted again later.
         let _answers = join_all(greetings).await;
     })
 }
 
 impl Presence {
-    /// Greets members for as long as `consensus` lives, those not met yet more often: every node must know every other one
-    /// before either loses its disk, not only when it leads.
+    /// Starts periodic handshakes with all members, more often with those not seen yet. Every node, not just the
+    /// leader, must know each member's data directory before a disk is lost. Ends when `consensus` is dropped.
     #[must_use]
     pub fn get_to_know(
         &self,

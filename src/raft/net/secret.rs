@@ -1,8 +1,8 @@
-//! What the nodes of a cluster know and strangers do not.
+//! Parses the cluster's shared peer secrets, and creates and verifies the HMAC proofs of the handshake.
 //!
-//! Callers: `config` reads it; [`super::handshake`] proves it. Invariants:
-//! 1. The secret is kept as its hash, and neither is ever shown, logged or sent.
-//! 2. Proofs are compared in constant time, by the crate that makes them.
+//! Invariants:
+//! 1. Only the secret's hash is kept. Neither the secret nor the hash is ever shown, logged or sent.
+//! 2. The `hmac` crate compares proofs in constant time.
 
 use std::fmt;
 use std::fs::File;
@@ -15,18 +15,18 @@ use sha2::{Digest, Sha256};
 
 use punctual_base::text::{self, MARK};
 
-/// Bytes of a proof.
+/// Size of an HMAC proof in bytes.
 pub(super) const PROOF: usize = 32;
-/// Letters of a secret. A short one could be guessed from a recorded handshake.
+/// Allowed length of a secret. A shorter one could be guessed from a recorded handshake.
 const LETTERS: std::ops::RangeInclusive<usize> = 32..=256;
 const HOW: &str = "generate one with: openssl rand -hex 32";
 
-/// Who proves: a proof of one side is of no use to the other.
+/// The side of the connection that creates a proof. One side's proof is not valid for the other.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
-    /// Who connected.
+    /// The node that opened the connection.
     Caller,
-    /// Who listened.
+    /// The node that accepted the connection.
     Listener,
 }
 
@@ -40,7 +40,7 @@ impl Secret {
     }
 
     fn mac(&self, side: Side, said: &[&[u8]]) -> Hmac<Sha256> {
-        // A key of one block, filled up with zeros, as HMAC does with shorter ones.
+        // Pad the key with zeros to one block, as HMAC does with short keys.
         let mut key = [0; 64];
         for (place, byte) in key.iter_mut().zip(self.0) {
             *place = byte;
@@ -57,15 +57,14 @@ impl Secret {
         mac
     }
 
-    /// Shows that `side`, which heard and said all of `said`, knows this secret.
+    /// Computes the HMAC over the handshake messages `said`, which proves that `side` knows this secret.
     pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [u8; PROOF] {
         self.mac(side, said).finalize().into_bytes().into()
     }
 }
 
-/// The secret of the cluster's peer ports, and the one before it while the nodes are told the new one. Without any, all
-/// who reach a peer port are taken by their word.
-/// Clones share their content, so that [`Self::replace`] reaches all of them.
+/// The cluster's current peer secret, and the previous one during a rotation. Without a secret, the handshake
+/// authenticates no one. Clones share their content, so that [`Self::replace`] updates all of them.
 #[derive(Clone, Default)]
 pub struct PeerSecrets(Arc<Mutex<Keys>>);
 
@@ -92,10 +91,10 @@ impl fmt::Debug for PeerSecrets {
 }
 
 impl PeerSecrets {
-    /// Reads one secret or two, apart by a space or a new line.
+    /// Parses one or two secrets, separated by whitespace.
     ///
     /// # Errors
-    /// What is wrong and what to do; nothing of the text.
+    /// Returns the problem and its fix, without quoting the input.
     pub fn read(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text::trim(text).split_whitespace().collect();
         let (new, earlier) = match words[..] {
@@ -126,10 +125,10 @@ impl PeerSecrets {
         Ok(Self::of(Keys { offered, accepted }))
     }
 
-    /// Reads the secrets of a file.
+    /// Reads the secrets from a file.
     ///
     /// # Errors
-    /// What is wrong and what to do; nothing of the text.
+    /// Returns the problem and its fix, without quoting the file.
     pub fn read_file(path: &Path) -> Result<Self, String> {
         let unreadable = |error| format!("cannot be read: {error}");
         let bytes = File::open(path).and_then(text::read_bytes);
@@ -155,13 +154,13 @@ impl PeerSecrets {
         *self.0.lock() = new;
     }
 
-    /// Whether there is one.
+    /// Whether a secret is configured.
     #[must_use]
     pub fn are_set(&self) -> bool {
         self.keys() != Keys::default()
     }
 
-    /// One proof by each secret, so that the other side finds one that it knows.
+    /// Creates one proof per secret, so that the other side can verify whichever it knows.
     pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [[u8; PROOF]; 2] {
         self.keys().offered.map(|secret| secret.prove(side, said))
     }

@@ -1,6 +1,6 @@
-//! The bytes of one connection, with or without TLS.
+//! Defines the byte stream of a peer connection, with or without TLS.
 //!
-//! Callers: `connect` and `listen`, before the first byte. Invariant: TLS may hold back what was written, so every writer flushes.
+//! Invariant: every writer flushes, because TLS may buffer writes.
 
 use std::io;
 
@@ -13,16 +13,16 @@ pub(super) type Reading = Box<dyn AsyncRead + Send + Unpin>;
 /// Both directions of a connection; after the handshake each goes to a task of its own.
 pub type Stream = Join<Reading, Box<dyn AsyncWrite + Send + Unpin>>;
 
-/// Mutual TLS. Certificates and their files are the affair of `api::tls`, which has them for clients too.
+/// Adds mutual TLS to peer connections. The implementation manages the certificates.
 pub trait PeerTls: Send + Sync + 'static {
-    /// Fails unless the caller shows a certificate of the nodes' authority.
+    /// Accepts a TLS connection. Fails unless the caller's certificate is from the cluster's certificate authority.
     fn answer(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
 
-    /// Fails unless the listener shows one that names the host of `address`.
+    /// Opens a TLS connection. Fails unless the listener's certificate is valid for the host in `address`.
     fn call(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
 }
 
-/// For what cannot be split without a lock, as TLS.
+/// Wraps a stream that needs a lock to be split into halves, such as a TLS stream.
 pub fn stream_of(both: impl AsyncRead + AsyncWrite + Send + 'static) -> Stream {
     let (reading, writing) = tokio::io::split(both);
     tokio::io::join(Box::new(reading), Box::new(writing))
@@ -34,7 +34,7 @@ pub(super) fn plain(socket: TcpStream) -> io::Result<Stream> {
     Ok(tokio::io::join(Box::new(reading), Box::new(writing)))
 }
 
-/// Why TLS failed, for the log of either side.
+/// Formats a TLS error for the log.
 pub(super) fn tls_failed(error: &io::Error) -> String {
     format!("TLS failed ({error}): check [peer_tls] on both nodes")
 }

@@ -1,4 +1,4 @@
-//! Peer transport over loopback.
+//! Tests the peer transport over loopback TCP.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ mod strangers;
 const WIDE: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(200);
 
-/// Echoes; `stall` never answers but says when it is dropped; `big` answers 5 MiB.
+/// Echoes requests. The request `stall` hangs and signals when it is dropped, and `big` returns 5 MiB.
 #[derive(Default)]
 struct Echo {
     calls: AtomicUsize,
@@ -72,7 +72,7 @@ fn know(now: Standing) -> Arc<dyn Fn() -> Standing + Send + Sync> {
     Arc::new(move || now.clone())
 }
 
-/// Node `id` of cluster `c` with the data directory `birth`; who told it that it must stop goes to `told`.
+/// Builds a test node's identity. If the node is told to stop, `told` receives the id of the node that rejected it.
 fn presence(cluster: &str, id: u64, birth: u64, told: &Arc<AtomicUsize>) -> Presence {
     let told = Arc::clone(told);
     let tell: OnRefused =
@@ -93,7 +93,7 @@ struct Pair {
     transport: TcpTransport,
     address: NodeAddress,
     echo: Arc<Echo>,
-    /// Who told a side that it must stop; 0: nobody.
+    /// Id of the node whose rejection made the other one stop, or 0 if none did.
     told: Arc<AtomicUsize>,
     listener: Option<AbortOnDrop>,
     rt: Arc<dyn Runtime>,
@@ -224,14 +224,14 @@ async fn another_cluster_or_node_is_refused_with_the_reason() {
     assert!(matches!(&wrong, Err(PeerError::Unreachable(why)) if why.contains("node_id")));
 }
 
-/// Listens again on the same port, with data directory `birth`.
+/// Restarts the listener on the same port, with the given data directory id.
 async fn serve_again(pair: &mut Pair, birth: u64) {
     let own = presence("c", 2, birth, &pair.told);
     serve_as(pair, own).await;
 }
 
 async fn serve_as(pair: &mut Pair, presence: Presence) {
-    // The listener before it is gone at its task's next turn.
+    // Retry, because the previous listener frees the port only when its task is next scheduled.
     let bound = async {
         loop {
             match TcpListener::bind(&pair.address.peer).await {
@@ -256,13 +256,13 @@ async fn a_node_that_comes_back_without_its_data_is_refused_and_told_when_it_cal
     let address = pair.address.clone();
     assert!(pair.transport.greet(2, &address, WIDE).await.is_ok());
     let is_named = |r: &Result<(), PeerError>| format!("{r:?}").contains("another data directory");
-    // Called under a number that belongs to another data directory: that is only said, and nobody stops.
+    // The wiped node is the listener. The handshake fails, but neither node stops.
     pair.listener = None;
     serve_again(&mut pair, 2_001).await;
     let refused = pair.transport.greet(2, &address, WIDE).await;
     assert!(is_named(&refused), "{refused:?}");
     assert_eq!(pair.told.load(Ordering::SeqCst), 0);
-    // Calling: the only other member knows it by another one.
+    // The wiped node is the caller, and the only other member has recorded its old data directory.
     pair.listener = None;
     serve_again(&mut pair, 2_002).await;
     let first = TcpTransport::new(presence("c", 1, 1_000, &pair.told), Arc::clone(&pair.rt));
@@ -292,7 +292,7 @@ async fn a_node_that_is_too_old_for_the_cluster_is_refused_and_told_when_it_call
     let mut pair = pair_of("c", 2).await;
     let (second, address) = (WIDE, pair.address.clone());
     let is_named = |r: &Result<(), PeerError>| format!("{r:?}").contains("too old for the cluster");
-    // Calling: the other node has seen the cluster rise above what this one reads.
+    // The old node is the caller, and the listener knows that the cluster has a higher feature level.
     let own = Presence {
         standing: know(ahead.clone()),
         ..presence("c", 2, 2_000, &pair.told)
@@ -302,7 +302,7 @@ async fn a_node_that_is_too_old_for_the_cluster_is_refused_and_told_when_it_call
     let refused = pair.transport.greet(2, &address, second).await;
     assert!(is_named(&refused), "{refused:?}");
     assert_eq!(pair.told.swap(0, Ordering::SeqCst), 2);
-    // Called: the caller says so, which anybody can.
+    // The old node is the listener. It must not stop, because any caller could claim a higher level.
     pair.listener = None;
     serve_again(&mut pair, 2_000).await;
     let caller = Presence {
@@ -341,7 +341,7 @@ async fn a_process_has_ended_when_its_machine_refuses_calls_not_when_a_connectio
     let mut pair = pair_of("c", 2).await;
     let mut ended = pair.transport.ended(2, &pair.address);
     assert!(within(SHORT, &mut ended).await.is_none());
-    // Nobody answers in time, so the connection is given up.
+    // The request times out, so the connection is closed.
     let stall = Bytes::from_static(b"stall");
     let call = pair
         .transport
@@ -352,7 +352,7 @@ async fn a_process_has_ended_when_its_machine_refuses_calls_not_when_a_connectio
     within(WIDE, ended).await.expect("the end is told");
     let late = pair.transport.ended(2, &pair.address);
     within(WIDE, late).await.expect("also to who asks after it");
-    // Who was never reached may be reachable by others.
+    // A node that was never reached does not count as exited, because others may be able to reach it.
     let unknown = pair.transport.ended(3, &pair.address);
     assert!(within(SHORT, unknown).await.is_none());
 }

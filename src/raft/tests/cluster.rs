@@ -1,4 +1,4 @@
-//! Three nodes over loopback TCP, with stores in memory: elections, kills, restarts, snapshots, replacement.
+//! Tests elections, crashes, restarts, snapshots and replacement on three nodes with loopback TCP and in-memory stores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn replace_without_a_time_out(is_told_early: bool) -> Result<(), Fault> {
     let mut cluster = Cluster::on(is_told_early, 3, patient).await?;
     cluster.write(10).await?;
     cluster.settle().await?;
-    // Only who has reached a node believes in its end.
+    // Make every node connect to the leader, because a node only detects the exit of a peer that it has reached.
     for running in cluster.running.values() {
         let _asked_the_leader = running.node.read_barrier().await;
     }
@@ -113,7 +113,7 @@ async fn leadership_moves_on_request() -> Result<(), Fault> {
     cluster.write(5).await
 }
 
-/// Raft itself would forget the second wish, and whoever waits for it would wait in vain.
+/// openraft would ignore the second request, and its caller would wait forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_snapshot_that_is_asked_for_while_another_is_built_is_built_too() -> Result<(), Fault> {
     let cluster = Cluster::new(1, RaftSettings::default()).await?;
@@ -157,7 +157,7 @@ async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault
     );
     assert!(!leading.status().members.joint);
     cluster.write(5).await?;
-    // The leader's link to it still pauses.
+    // The leader's connection to the restarted node is still in its reconnect backoff.
     cluster.restart(dead).await?;
     let leading = cluster.node(leader)?;
     assert_eq!(leading.remove(living).await, Ok(()));
@@ -253,7 +253,7 @@ async fn node_from_an_old_copy_stops_before_it_takes_part() -> Result<(), Fault>
         "{why}"
     );
     cluster.write(5).await?;
-    // It has neither voted nor taken an entry.
+    // The restored node has neither voted nor accepted an entry.
     assert_eq!(cluster.node(other)?.shared.log.status()?, held);
     Ok(())
 }
@@ -282,7 +282,7 @@ async fn node_that_holds_more_than_the_cluster_is_not_rolled_back() -> Result<()
     let held = |cluster: &Cluster| cluster.running.get(&whole).map(|r| r.machine.batches());
     let before = held(&cluster).transpose()?;
 
-    // Nobody who remembers is there when the old copy starts.
+    // Start the old copy while no node that remembers its newer log is running.
     cluster.kill(whole).await;
     cluster.kill(restored).await;
     cluster.machines.insert(restored, old);

@@ -1,4 +1,4 @@
-//! The guards against known weaknesses of the Raft library, each with a test.
+//! Tests the safeguards against known weaknesses of openraft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use punctual_store::log::mem::{InstantSync, MemDisk, MemLog, SyncDevice};
 use punctual_store::log::remembered::Remembered;
 use punctual_store::log::{LogBody, LogRecord, LogStore, LogVote, LogWrite, Position, Synced};
 
-/// Nobody is there: every call waits for its whole deadline, which is noted. Or somebody is, and lies.
+/// A transport whose requests all time out, unless a fake response is set. It records each request's deadline.
 #[derive(Default)]
 struct Silence {
     lie: Mutex<Option<Bytes>>,
@@ -127,7 +127,7 @@ fn members(ids: &[u64]) -> BTreeMap<u64, NodeAddress> {
     ids.iter().map(|id| (*id, address(id))).collect()
 }
 
-/// Waits until `holds`; an error after five seconds.
+/// Waits until the condition is true, or fails after five seconds.
 async fn until(what: &str, holds: impl Fn() -> bool) -> Result<(), Fault> {
     for _ in 0..500 {
         if holds() {
@@ -356,7 +356,7 @@ async fn founding_again_changes_nothing() -> Result<(), Fault> {
     Ok(())
 }
 
-/// Asks for a vote in `term`, as a node does that was told to take the lead.
+/// Requests a vote in `term`, like the target of a leadership transfer.
 async fn ask_for_vote(subject: &Subject, from: u64, term: u64) -> Result<Reply, Fault> {
     let vote = LogVote {
         term,
@@ -396,7 +396,7 @@ async fn a_term_out_of_reach_is_taken_from_nobody_and_a_leap_from_members_only()
     }
     assert_eq!(subject.node.status().term, term);
     assert!(subject.stops.lock().is_empty());
-    // A member that was away may have seen that many elections; somebody new has not.
+    // A small term increase is accepted from any node, and a large one from a member.
     for (from, near) in [(777, term + 5), (2, 1 << 21)] {
         let reply = ask_for_vote(&subject, from, near).await?;
         assert!(
@@ -429,7 +429,7 @@ async fn a_term_out_of_reach_in_an_answer_changes_nothing() -> Result<(), Fault>
     Ok(())
 }
 
-/// Ends no sync once it has a place to keep them.
+/// A disk whose syncs stop completing once the option is set to `Some`.
 #[derive(Default)]
 struct Stalling(Mutex<Option<Vec<Synced>>>);
 

@@ -1,4 +1,4 @@
-//! A test cluster: nodes that talk over loopback TCP and keep their stores in memory.
+//! Provides a test cluster whose nodes use loopback TCP and in-memory stores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use punctual_store::log::births::Births;
 use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
 use punctual_store::log::remembered::Remembered;
 
-/// An election time-out beyond the patience of any test.
+/// An election timeout longer than any test runs.
 pub(super) const NEVER_MS: u64 = 60_000;
 
-/// Answers with the asking node and the request.
+/// Responds with the sender's node id followed by the request.
 struct EchoForwards;
 
 impl ForwardHandler for EchoForwards {
@@ -44,12 +44,12 @@ impl ForwardHandler for EchoForwards {
 pub(super) struct Running {
     pub(super) node: RaftNode<OnTokio>,
     pub(super) machine: Arc<TestMachine>,
-    /// Why it stopped by itself.
+    /// The faults passed to the node's stop hook.
     stops: Arc<Mutex<Vec<Fault>>>,
     _listener: AbortOnDrop,
 }
 
-/// What survives a node's death.
+/// A node's storage, which survives when the node is killed.
 pub(super) struct Machines {
     pub(super) disk: MemDisk,
     store: Arc<MemStore>,
@@ -61,13 +61,13 @@ pub(super) struct Cluster {
     pub(super) machines: BTreeMap<u64, Machines>,
     pub(super) running: BTreeMap<u64, Running>,
     settings: RaftSettings,
-    /// The network says of every leader at once that it has ended.
+    /// Whether the transport falsely reports that every leader has exited.
     lies: bool,
     /// The log index of the last acknowledged write. A node's status may show that index a moment later.
     acknowledged: AtomicU64,
 }
 
-/// Connections that work, and a network that says of every node at once that it has ended.
+/// A working transport that falsely reports every node as exited.
 struct Liar(TcpTransport);
 
 impl PeerTransport for Liar {
@@ -87,7 +87,7 @@ impl PeerTransport for Liar {
     }
 }
 
-/// Connections that lose every second answer to a piece of a snapshot.
+/// A transport that loses every second response to a snapshot chunk.
 struct Lossy(TcpTransport, AtomicBool);
 
 impl PeerTransport for Lossy {
@@ -146,7 +146,8 @@ impl Cluster {
         for (id, socket) in sockets {
             cluster.start(id, socket).await?;
         }
-        // Founders that stand at once may unseat each other, and then only a time-out brings a leader.
+        // Without election timeouts, bootstrap only one node. Simultaneous candidates could leave the cluster without a
+        // leader.
         let has_time_outs = cluster.settings.election_min_ms < NEVER_MS;
         for id in 1..=if has_time_outs { nodes } else { 1 } {
             let members = cluster.members.clone();
@@ -209,7 +210,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The process dies; what was written stays.
+    /// Kills a node's process, keeping everything that it wrote.
     pub(super) async fn kill(&mut self, id: u64) {
         if let Some(running) = self.running.remove(&id) {
             running.node.shutdown().await;
@@ -222,7 +223,7 @@ impl Cluster {
 
     pub(super) async fn restart(&mut self, id: u64) -> Result<(), Fault> {
         let address = self.members.get(&id).cloned().unwrap_or_default();
-        // The listener of its former life may take a moment to go.
+        // The killed node's listener may take a moment to free its port.
         for _ in 0..200 {
             if let Ok(socket) = TcpListener::bind(&address.peer).await {
                 return self.start(id, socket).await;
@@ -242,7 +243,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until node `id` stops by itself, and says why.
+    /// Waits until node `id` stops itself, and returns the reason.
     pub(super) async fn stopped(&self, id: u64) -> Result<String, Fault> {
         let running = self.running.get(&id);
         let stops = running.map(|r| Arc::clone(&r.stops)).unwrap_or_default();
@@ -281,7 +282,7 @@ impl Cluster {
         Err(Fault::invariant("no leader"))
     }
 
-    /// Writes `count` batches through whoever leads, trying again when leadership moves.
+    /// Writes `count` batches through the current leader, retrying after leader changes.
     pub(super) async fn write(&self, count: u64) -> Result<(), Fault> {
         let mut left = count;
         for _ in 0..count * 20 {

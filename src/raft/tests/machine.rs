@@ -1,4 +1,4 @@
-//! A small machine for tests: it keeps position, membership and a count of batches in a memory store.
+//! Provides a minimal state machine for tests. It stores only the log position, the membership and a count of batches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use punctual_store::{Checkpoint, Family, MemStore, Staging, StateStore, View, Wr
 
 const APPLIED: &[u8] = b"applied";
 
-/// What the machine stores.
+/// The test state machine's only stored row.
 #[derive(Default)]
 struct Row {
     applied: Applied,
@@ -80,22 +80,22 @@ impl TestMachine {
         self.durable_max.store(index, Ordering::SeqCst);
     }
 
-    /// The next apply fails.
+    /// Makes applying entries fail from now on.
     pub(super) fn fail(&self) {
         self.fails.store(true, Ordering::SeqCst);
     }
 
-    /// From now on nothing can be made durable.
+    /// Makes flushes fail from now on.
     pub(super) fn fail_flush(&self) {
         self.flush_fails.store(true, Ordering::SeqCst);
     }
 
-    /// The next checkpoint is taken, and handed out only when the other end of `gate` is gone.
+    /// Makes the next checkpoint block after it is taken, until the channel's sender is dropped.
     pub(super) fn hold_checkpoint(&self, gate: Receiver<()>) {
         *self.gate.lock() = Some(gate);
     }
 
-    /// Whether a checkpoint waits, or has waited, at the gate.
+    /// Whether a checkpoint has reached the blocking point set by `hold_checkpoint`.
     pub(super) fn is_at_the_gate(&self) -> bool {
         self.gate.lock().is_none()
     }

@@ -1,4 +1,4 @@
-//! Tests of a whole node: the library's own storage suite, the guards, three nodes over loopback.
+//! Tests whole Raft nodes: openraft's storage suite, the safeguards, and three-node clusters over loopback.
 
 mod cluster;
 mod guards;
@@ -6,7 +6,7 @@ mod loopback;
 mod machine;
 mod suite;
 
-/// Where a node listens, and may listen again after it was down.
+/// Reserves a local address on which a node can listen again after a restart.
 pub(crate) fn own_address() -> std::net::SocketAddr {
     Box::leak(Box::new(crate::port::Port::reserve().expect("a port"))).address
 }

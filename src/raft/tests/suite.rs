@@ -1,4 +1,4 @@
-//! The Raft library's own suite for storage, on our log stores and the machine adapter.
+//! Runs openraft's storage test suite on our log stores and the state machine adapter.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ type C = Types<TokioRuntime>;
 type Log = LogAdapter<TokioRuntime>;
 type State = MachineAdapter<TokioRuntime>;
 
-/// The adapters of one node.
+/// Builds one node's log and state machine adapters.
 fn adapters(log: impl LogStore) -> (Log, State) {
     let machine = TestMachine::open(Arc::new(MemStore::new()));
     let stop = Stop::new(Arc::new(|fault: &Fault| panic!("{fault}")));

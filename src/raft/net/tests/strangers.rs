@@ -1,4 +1,4 @@
-//! What nodes of other clusters, removed nodes and everybody else on the network can do: nothing.
+//! Tests that nodes of other clusters, removed nodes and unauthenticated clients cannot affect a node.
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,7 +16,8 @@ fn secrets(text: &str) -> PeerSecrets {
     PeerSecrets::read(text).expect("a secret")
 }
 
-/// Node 2 with `secrets` as 1 calls it with `others`: the answer, and whether anybody was told to stop.
+/// Connects node 1 (adjusted by `here`) to node 2 (adjusted by `there`). Returns the result, and the id of the node
+/// that made the other stop, or 0.
 async fn greet(
     here: impl FnOnce(&mut Presence),
     there: impl FnOnce(&mut Presence),
@@ -66,7 +67,7 @@ async fn who_does_not_prove_the_secret_is_not_heard_and_not_noted() {
     own.secrets = secrets(OLD);
     let births = Arc::clone(&own.births);
     serve_as(&mut pair, own).await;
-    // All that can be said, by somebody who has read the source.
+    // Try the messages that someone could send who knows the protocol but not the secret.
     for (to_birth, needs) in [(0, 1), (0xDEAD, 1), (0, u16::MAX)] {
         let hello = Hello {
             to_birth,
@@ -76,7 +77,7 @@ async fn who_does_not_prove_the_secret_is_not_heard_and_not_noted() {
         let mut stream = TcpStream::connect(&pair.address.peer).await.expect("open");
         stream.write_all(&hello.encode()).await.expect("said");
         stream.write_all(&[0; 32]).await.expect("no proof");
-        // An empty request, in case somebody listens.
+        // Send an empty request, which must never reach the handler.
         stream
             .write_all(&[9, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0])
             .await
@@ -101,14 +102,14 @@ async fn silent_connections_keep_no_member_out() {
     for _ in 0..CONNECTIONS_MAX + 50 {
         silent.push(TcpStream::connect(&pair.address.peer).await.expect("open"));
     }
-    // In less time than a silent one may stay.
+    // The deadline is shorter than the handshake timeout, so the silent connections have not timed out yet.
     let greeted = pair
         .transport
         .greet(2, &pair.address, Duration::from_millis(1_500));
     assert!(greeted.await.is_ok());
 }
 
-/// Node 1, as a stranger would call itself.
+/// A handshake message from an outsider that claims to be node 1.
 fn stranger() -> Hello {
     Hello {
         lane: Lane::Control,
@@ -135,7 +136,7 @@ async fn without_any_secret_only_members_and_the_cluster_s_own_come_in() {
             });
         }
     };
-    // Not yet in this node's list, but of its cluster; a member that has not learned the number; and somebody else.
+    // Three callers: a non-member with the right cluster id, a member without the cluster id, and an outsider.
     assert!(greet(call_itself(3, 7), |_| {}).await.0.is_ok());
     assert!(greet(call_itself(1, 0), |_| {}).await.0.is_ok());
     let (refused, told) = greet(call_itself(777, 0), |_| {}).await;
@@ -144,7 +145,7 @@ async fn without_any_secret_only_members_and_the_cluster_s_own_come_in() {
         why.contains("does not know this node") && told == 0,
         "{why}"
     );
-    // Nor can one write into the log that this node has lost its disk.
+    // An outsider also cannot make this node log that it has lost its disk.
     let forged = |own: &mut Presence| {
         call_itself(777, 0)(own);
         own.births.meet(2, 0xDEAD, 0).expect("noted");
@@ -166,7 +167,7 @@ async fn two_clusters_of_one_name_do_not_mix() {
     assert!(why.contains("another cluster") && told == 0, "{why}");
 }
 
-/// Who was told to stop, and why.
+/// Records each call of the node's rejection hook, with the reason and the rejecting node.
 fn noting(own: &mut Presence) -> Arc<Mutex<Vec<(Refusal, u64)>>> {
     let told: Arc<Mutex<Vec<(Refusal, u64)>>> = Arc::default();
     let noted = Arc::clone(&told);
