@@ -1,20 +1,17 @@
-//! Where the state lies on disk.
-//!
-//! Purpose: name the directories, switch between them atomically, remove what a killed process
-//! left.
-//! Callers: `store::rocks` only. The data directory must be held by one process (`node` locks it).
+//! Manages the state store's directories: names them, switches between them atomically, and removes leftovers after a
+//! crash. Only one process may use the data directory; the `node` crate locks it.
 //!
 //! ```text
-//! <data>/state/CURRENT          names the generation in use; written aside, synced, renamed
-//! <data>/state/<generation>/    a RocksDB instance; not named by CURRENT: staging or leftover
-//! <data>/state/creating/        the first instance until it is complete
-//! <data>/state/checkpoint-<n>/  hard links of an image being sent
+//! <data>/state/CURRENT          names the generation in use; replaced by write, sync and rename
+//! <data>/state/<generation>/    a RocksDB instance; staged or left over unless CURRENT names it
+//! <data>/state/creating/        the first instance, until it is complete
+//! <data>/state/checkpoint-<n>/  hard links for a snapshot being sent
 //! ```
 //!
 //! Invariants:
-//! 1. A numbered directory is never renamed once RocksDB has opened it, and its number is never
-//!    used again while CURRENT names a lower one.
-//! 2. Nothing is deleted before an instance named by CURRENT has opened.
+//! 1. A numbered directory is never renamed once RocksDB has opened it, and its number is never reused while CURRENT
+//!    names a lower one.
+//! 2. Nothing is deleted before the instance that CURRENT names has opened.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -31,10 +28,10 @@ const POINTER_ASIDE: &str = "CURRENT.tmp";
 const CREATING: &str = "creating";
 const CHECKPOINT_PREFIX: &str = "checkpoint-";
 
-/// First line of the pointer file. A build that changes the layout raises the number.
+/// First line of the `CURRENT` file. A build that changes the layout raises the number.
 const POINTER_HEAD: &str = "punctual state directory, format 1";
 
-/// A directory that removes itself when the last user is gone, if it was told to.
+/// A directory that can be marked for deletion when this handle is dropped.
 pub(super) struct Directory {
     path: PathBuf,
     remove: AtomicBool,
@@ -50,7 +47,7 @@ impl Directory {
         &self.path
     }
 
-    /// Says whether the directory goes with its last user.
+    /// Sets whether the directory is deleted on drop.
     pub(super) fn set_remove(&self, remove: bool) {
         self.remove.store(remove, Ordering::Relaxed);
     }
@@ -61,7 +58,7 @@ impl Drop for Directory {
         if *self.remove.get_mut()
             && let Err(error) = remove_tree(&self.path)
         {
-            // Only space is lost, and the next start removes it.
+            // This only wastes space until the next start removes the directory.
             tracing::warn!(path = %self.path.display(), %error, "cannot remove an unused directory of the store; the next start will try again");
         }
     }
@@ -73,7 +70,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// The layout below `data_dir`, made if missing.
+    /// Opens the `state` directory in `data_dir`, creating it if needed.
     pub(super) fn open(data_dir: &Path) -> Result<Self, Fault> {
         let root = data_dir.join("state");
         fs::create_dir_all(&root).map_err(|e| io_fault("create", &root, e))?;
@@ -89,14 +86,14 @@ impl Layout {
         self.root.join(format!("{CHECKPOINT_PREFIX}{number}"))
     }
 
-    /// An empty place for the first instance, free of what an earlier attempt left.
+    /// Returns the path for creating the first database, after removing any earlier attempt.
     pub(super) fn creating(&self) -> Result<PathBuf, Fault> {
         let path = self.root.join(CREATING);
         remove_tree(&path).map_err(|e| io_fault("remove", &path, e))?;
         Ok(path)
     }
 
-    /// Makes the closed instance in [`Layout::creating`] generation `number`.
+    /// Renames the newly created and closed database to generation `number`.
     pub(super) fn created(&self, number: u64) -> Result<(), Fault> {
         let from = self.root.join(CREATING);
         sync_dir(&from)?;
@@ -126,7 +123,7 @@ impl Layout {
         Ok(found)
     }
 
-    /// First half of a switch: the new pointer, synced, beside the old one.
+    /// First step of switching generations: writes and syncs `CURRENT.tmp`.
     pub(super) fn write_pointer_aside(&self, generation: u64) -> Result<(), Fault> {
         let path = self.root.join(POINTER_ASIDE);
         let write = || {
@@ -137,15 +134,14 @@ impl Layout {
         write().map_err(|e| io_fault("write", &path, e))
     }
 
-    /// Second half: the new pointer replaces the old one, durably.
+    /// Second step of switching generations: durably renames `CURRENT.tmp` to `CURRENT`.
     pub(super) fn switch_pointer(&self) -> Result<(), Fault> {
         let aside = self.root.join(POINTER_ASIDE);
         fs::rename(&aside, self.root.join(POINTER)).map_err(|e| io_fault("rename", &aside, e))?;
         sync_dir(&self.root)
     }
 
-    /// Removes what a killed process left beside generation `current`. Names that are not ours
-    /// stay.
+    /// Removes old generations, checkpoints and temporary files. Keeps generation `current` and any unrecognised files.
     pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), Fault> {
         for name in self.names()? {
             let leftover = match number(&name) {
@@ -174,18 +170,18 @@ impl Layout {
     }
 }
 
-/// Syncs the directory itself: its names.
+/// Syncs a directory's entries to disk.
 pub(super) fn sync_dir(path: &Path) -> Result<(), Fault> {
     let sync = || File::open(path)?.sync_all();
     sync().map_err(|e| io_fault("sync", path, e))
 }
 
-/// An error of the file system, with the path.
+/// Converts a file system error to a fault that names the action and the path.
 pub(super) fn io_fault(doing: &str, path: &Path, error: io::Error) -> Fault {
     Fault::storage(format!("{doing} {}", path.display()), error)
 }
 
-/// Removes a file or directory, present or not.
+/// Removes a file or directory if it exists.
 fn remove_tree(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(meta) if meta.is_dir() => fs::remove_dir_all(path),
@@ -198,7 +194,7 @@ fn remove_tree(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The number that a generation's directory name spells, in its one spelling.
+/// Parses a generation's directory name. Rejects non-canonical forms such as `07`.
 fn number(name: &str) -> Option<u64> {
     let number: u64 = name.parse().ok()?;
     (number.to_string() == name).then_some(number)

@@ -1,13 +1,9 @@
-//! One open RocksDB instance, and reading from it.
+//! Opens and validates one RocksDB instance, and provides [`View`]s of its current content, a snapshot or a checkpoint.
 //!
-//! Purpose: open with every check, and give [`View`]s of the current content, of a snapshot, or of
-//! a checkpoint.
-//! Callers: `store::rocks` only.
 //! Invariants:
-//! 1. An instance holds exactly the families of this build and the format marker of this build, or
-//!    is not opened.
-//! 2. Every scan has a lower bound, an upper one where the range has one, and ends with a check of
-//!    its status, so that a read error is never a short answer.
+//! 1. An instance opens only if its column families and format marker match this build exactly.
+//! 2. Every scan sets a lower bound, and an upper bound if the range has one. It checks the iterator's status at the
+//!    end, so a read error never looks like a short result.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,20 +20,20 @@ use super::options::{self, RocksMemory};
 use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange, Row, View, Visit, WriteBatch};
 
-/// The families never change, so the handles need no lock.
+/// The database type. Column families never change, so their handles need no lock.
 pub(super) type Db = DBWithThreadMode<SingleThreaded>;
 
-/// RocksDB's own family, which holds nothing but the marker. It is no part of the replicated state,
-/// and travels with checkpoints.
+/// RocksDB's default column family, which holds only the format marker. It is included in checkpoints, but is not
+/// replicated state.
 const MARKER_FAMILY: &str = "default";
 const MARKER_KEY: &[u8] = b"punctual";
 const MARKER_HEAD: &[u8] = b"state ";
 const MARKER: &[u8] = b"state 1";
 
-/// An open instance. Dropping it flushes and closes the engine, then removes its directory if that
-/// is marked.
+/// An open RocksDB database. Dropping it flushes and closes it, then deletes its directory if that is marked for
+/// deletion.
 pub(super) struct Instance {
-    // Fields drop in order: the engine closes before its directory may go.
+    // Field order matters: the database must close before its directory is deleted.
     db: Db,
     read: ReadOptions,
     directory: Arc<Directory>,
@@ -113,7 +109,7 @@ impl Instance {
             .iter()
             .map(|(_, key, value)| 16 + key.len() + value.as_ref().map_or(0, Row::memory));
         let mut writes = rocksdb::WriteBatch::with_capacity_bytes(sizes.sum());
-        // A family is found by its name: once for all of its rows.
+        // Look up the column family handle once for each run of rows, because the lookup is by name.
         for rows in batch.ops.chunk_by(|a, b| a.0 == b.0) {
             let Some((family, ..)) = rows.first() else {
                 continue;
@@ -234,8 +230,8 @@ self_cell!(
     }
 );
 
-/// A [`View`] of one moment. It keeps its instance open, and the deletes since then from being
-/// compacted away.
+/// A point-in-time [`View`]. It keeps the database open, and stops compaction from dropping rows deleted after it was
+/// taken.
 pub(super) struct Snapshot {
     read: ReadOptions,
     owned: Owned,
@@ -277,7 +273,7 @@ impl View for Snapshot {
     }
 }
 
-/// An engine error: damage is told from refusal.
+/// Converts a RocksDB error to a fault, distinguishing corruption from other failures.
 pub(super) fn fault(doing: impl Into<String>, error: rocksdb::Error) -> Fault {
     match error.kind() {
         ErrorKind::Corruption => Fault::corrupt(format!("{}: {error}", doing.into())),
@@ -285,7 +281,7 @@ pub(super) fn fault(doing: impl Into<String>, error: rocksdb::Error) -> Fault {
     }
 }
 
-/// Families of this build, no more and no fewer, before anything is opened for writing.
+/// Checks that the database has exactly this build's column families. Runs before it is opened for writing.
 fn check_families(path: &Path) -> Result<(), Fault> {
     let doing = || format!("list the column families of {}", path.display());
     let found = Db::list_cf(&Options::default(), path).map_err(|e| fault(doing(), e))?;

@@ -1,15 +1,13 @@
-//! The store on RocksDB.
+//! Implements the durable [`StateStore`] and Raft log of a node on RocksDB.
 //!
-//! Purpose: the durable [`StateStore`] of a real node.
-//! Callers: `node` opens it; `state` and `raft` use it through the traits.
 //! Invariants:
-//! 1. No write-ahead log, atomic flush: after a crash every family stands at the same write.
-//! 2. The content is the instance that `CURRENT` names; an install switches that one name.
-//! 3. An instance with families or a marker that this build does not know is not opened.
+//! 1. The state has no write-ahead log and is flushed atomically, so after a crash all column families are at the same
+//!    write.
+//! 2. The file `CURRENT` names the live database. Installing a snapshot switches only that file.
+//! 3. A database with unknown column families or an unknown format marker is not opened.
 //!
-//! Order of reading: `options` (memory and tuning), `directory` (layout on disk), `instance`
-//! (opening, reading), `transfer` and `listing` (checkpoints, stagings), `statistics`. Tests:
-//! `rocks/tests.rs` and the conformance suite.
+//! Suggested reading order: `options` (memory and tuning), `directory` (layout on disk), `instance` (opening and
+//! reading), `checkpoints` and `file_list` (snapshots), then `statistics`.
 
 #![cfg_attr(
     test,
@@ -46,21 +44,20 @@ use punctual_store::{
     Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, Visit, WriteBatch,
 };
 
-/// A [`StateStore`] in `<data directory>/state`. One at a time for a directory; the caller's
-/// process holds it.
+/// A [`StateStore`] in `<data directory>/state`. The caller must ensure that a directory is only opened once at a time.
 pub struct RocksStore {
     layout: Layout,
     memory: RocksMemory,
-    /// The instance in use. Readers clone it and let go of the lock at once.
+    /// The current database. Readers clone the `Arc` and release the lock immediately.
     live: RwLock<Arc<Instance>>,
     numbers: Mutex<Numbers>,
 }
 
-/// Numbers of directories; none is used twice in a process.
+/// Counters for directory names. A process never uses a number twice.
 struct Numbers {
-    /// The last generation that was given out, to a staging or to the live instance.
+    /// The last generation number assigned, to a staged snapshot or to the live database.
     generation: u64,
-    /// The last checkpoint that was given out.
+    /// The last checkpoint number assigned.
     checkpoint: u64,
 }
 
@@ -92,7 +89,7 @@ impl RocksStore {
         })
     }
 
-    /// Figures for metrics.
+    /// Returns RocksDB's statistics, for metrics.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -105,17 +102,17 @@ impl RocksStore {
     }
 }
 
-/// The image whose files lie in `path`, for reading: nothing there changes.
+/// Opens the checkpoint in `path` read-only.
 ///
 /// # Errors
-/// As [`RocksStore::open`].
+/// See [`RocksStore::open`].
 pub fn read_image(path: &Path, memory: &RocksMemory) -> Result<Arc<dyn View>, Fault> {
     let directory = Directory::new(path.to_owned(), false);
     Ok(Arc::new(Instance::open_read_only(directory, memory)?))
 }
 
-/// The generation of a directory without `CURRENT`: a new empty one, or the only one there, whose
-/// creation was cut before `CURRENT` was written (a numbered directory is complete by then).
+/// Chooses the generation when `CURRENT` is missing, and writes that file. Creates an empty database, or adopts the
+/// only existing one, which is complete if a crash happened just before `CURRENT` was written.
 fn first_generation(layout: &Layout, memory: &RocksMemory) -> Result<u64, Fault> {
     let number = match layout.generations()?.as_slice() {
         [] => {
@@ -124,7 +121,7 @@ fn first_generation(layout: &Layout, memory: &RocksMemory) -> Result<u64, Fault>
             1
         }
         [only] => {
-            // Opened and closed for its checks alone: CURRENT must never name anything less.
+            // Open the database only to validate it, because CURRENT must never name an invalid one.
             let directory = Directory::new(layout.generation(*only), false);
             Instance::open(directory, memory)?;
             *only
@@ -212,20 +209,18 @@ impl StateStore for RocksStore {
                 "only the store's last staging is installed",
             ));
         }
-        // From the rename on, a start reads the new generation: it must not go with this call's
-        // failure.
+        // Once CURRENT is renamed, a restart opens the new generation. So keep its directory even if this call fails.
         next.directory().set_remove(false);
         self.layout.write_pointer_aside(number)?;
         self.layout.switch_pointer()?;
         let old = std::mem::replace(&mut *self.live.write(), next);
-        // It goes when the last snapshot of it does.
+        // The old generation is deleted when its last snapshot is dropped.
         old.directory().set_remove(true);
         drop(numbers);
         Ok(())
     }
 
-    /// Files in level 0 and files that reach beyond the range stay, and so does everything of a
-    /// range without an end.
+    /// Keeps files that are in level 0 or extend beyond the range. Does nothing if the range has no end.
     fn discard_files(&self, family: Family, range: &KeyRange) -> Result<(), Fault> {
         let Some(last) = range.to.as_deref().and_then(last_below) else {
             return Ok(());
@@ -240,7 +235,7 @@ impl StateStore for RocksStore {
     }
 }
 
-/// A key below `to` with next to nothing between: the engine deletes up to and including its end.
+/// Returns a key just below `to`, because RocksDB's file deletion includes its end key.
 fn last_below(to: &[u8]) -> Option<Vec<u8>> {
     let mut key = to.to_vec();
     if let Some(below) = key.pop()?.checked_sub(1) {

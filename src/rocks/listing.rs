@@ -1,12 +1,9 @@
-//! The list of files that travels with a checkpoint.
+//! Writes and verifies the list of files that accompanies a checkpoint. Without it, RocksDB would open a checkpoint
+//! with a truncated manifest and silently lose rows.
 //!
-//! Purpose: tell a complete staging from one that only opens. RocksDB takes a cut manifest for a
-//! shorter history and would come up with fewer rows.
-//! Callers: `transfer` (written when a checkpoint is taken, verified and removed before a staging
-//! is opened).
-//! Format: a head line with the format's number; `<name> <length> <XXH3 sum or ->` for each file in
-//! order of names; `sum <XXH3 sum of the lines before>`. Tables carry no sum here: their blocks
-//! have their own, which the sender checks.
+//! Format: a header line with the format number, then `<name> <length> <XXH3 sum or ->` for each file in name order,
+//! then `sum <XXH3 sum of the previous lines>`. Table files have no sum here, because the sender checks their block
+//! checksums.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -18,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::directory::io_fault;
 use punctual_base::fault::Fault;
 
-/// The list's own name.
+/// File name of the list.
 pub(super) const NAME: &str = "LISTING";
 
 const HEAD: &str = "punctual checkpoint, format ";
@@ -66,7 +63,7 @@ pub(super) fn verify_and_remove(directory: &Path) -> Result<(), Fault> {
     fs::remove_file(&path).map_err(|e| io_fault("remove", &path, e))
 }
 
-/// What the list of `directory` should say.
+/// Builds the list's text from the files that are in `directory` now.
 fn describe(directory: &Path) -> Result<String, Fault> {
     let mut lines = BTreeSet::new();
     let fault = |e| io_fault("list", directory, e);

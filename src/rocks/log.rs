@@ -1,16 +1,12 @@
-//! The log on RocksDB.
+//! Implements the durable [`LogStore`] on its own RocksDB database, in `<data directory>/log`.
 //!
-//! Purpose: the durable [`LogStore`] of a real node, in `<data directory>/log`, apart from the state.
-//! Callers: `node` opens it; `raft` uses it through the trait.
 //! Invariants:
-//! 1. One thread at a time writes: it takes everything submitted so far, writes it unsynced in one batch, syncs the
-//!    write-ahead log once for all of it, then runs the callbacks. It is the log's own, or for a small append, while syncs are
-//!    quick and nothing waits, that of a caller who allows it.
-//! 2. The newest entries are in memory: everything not yet synced, and about [`TAIL_BYTES`] besides. No read waits for
-//!    a write, and replication rarely reads the disk.
-//! 3. An entry on disk is chained to the one before it by its checksum.
-//!
-//! Order of reading: this file, `rocks/opening.rs`, `rocks/writer.rs`.
+//! 1. Only one thread writes at a time. It writes the queued changes in one batch, syncs the write-ahead log once, and
+//!    then runs the callbacks. Usually this is the log's own thread. A caller may opt to do it for a small append, if
+//!    syncs are fast and nothing else is queued.
+//! 2. Memory holds all unsynced entries, and about [`TAIL_BYTES`] of recent ones. So no read waits for a write, and
+//!    replication rarely reads the disk.
+//! 3. Each entry on disk is chained to the previous one by its checksum.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -34,8 +30,8 @@ mod writer;
 
 /// Bytes of synced entries kept in memory.
 const TAIL_BYTES: u64 = 16 * 1024 * 1024;
-/// Bytes of an append up to which its caller may write it. That saves two wake-ups, but Raft's thread applies nothing
-/// during the sync. From about twenty commands on, applying the previous entry meanwhile is worth more.
+/// Maximum size of an append that the calling thread may write itself. That saves two wake-ups, but Raft's thread
+/// applies nothing during the sync. Above about twenty commands, applying the previous entry meanwhile is worth more.
 const IN_PLACE_BYTES: u64 = 4 * 1024;
 const ENTRIES: &str = "entries";
 const META: &str = "meta";
@@ -63,19 +59,19 @@ struct State {
     tail: Image,
     /// Bytes of the entries in `tail`.
     tail_bytes: u64,
-    /// The first index that could be held; `tail` starts later when older entries are on disk only.
+    /// The first index that is not purged. `tail` starts later if older entries are only on disk.
     first: u64,
-    /// The last entry, also when `tail` is empty.
+    /// Position of the last entry, even if `tail` is empty.
     last: Option<Position>,
-    /// Everything up to here is synced.
+    /// Index of the last synced entry.
     synced: Option<u64>,
-    /// The purge watermark as it is on disk, synced; that of `tail` may be ahead.
+    /// The last purged index that is synced to disk. The value in `tail` may be ahead.
     purged_on_disk: Option<u64>,
     queue: VecDeque<(LogWrite, Synced)>,
-    /// Taken by the thread that writes, until its callbacks have run.
+    /// The writer's state. A writing thread takes it until its callbacks have run, which excludes other writers.
     disk: Option<writer::OnDisk>,
     syncs: Pace,
-    /// Counts truncations and purges: a read from disk that one overlapped is repeated.
+    /// Incremented by each truncation and purge. A disk read is retried if this changed meanwhile.
     generation: u64,
     failed: Option<Fault>,
     closing: bool,
@@ -84,9 +80,9 @@ struct State {
 struct Shared {
     db: DB,
     state: Mutex<State>,
-    /// Something is queued, or the log is closing.
+    /// Signalled when a write is queued or the log is closing.
     work: Condvar,
-    /// The log is closing.
+    /// Signalled when the log is closing.
     closing: Condvar,
     witness: Witness,
 }
@@ -98,14 +94,14 @@ pub struct RocksLog {
 }
 
 impl RocksLog {
-    /// Files with entries that are kept open; what is not in memory is read rarely, and in order.
+    /// Maximum number of open files. Few are needed, because old entries are read rarely and sequentially.
     pub const OPEN_FILES: u16 = 64;
 
-    /// Opens the log below `data_dir`, creating an empty one if there is none. Checks the newest entries and compares the
-    /// log with the record beside it. Blocks.
+    /// Opens the log in `data_dir`, creating an empty one if needed. Verifies the newest entries, and checks that the
+    /// log reaches its saved high-water mark. Blocks.
     ///
     /// # Errors
-    /// [`Fault::Lost`] for damage or a loss (the text names the way out); [`Fault::Storage`].
+    /// [`Fault::Lost`], with recovery instructions, if the log is damaged or has lost entries; [`Fault::Storage`].
     pub fn open(data_dir: &Path) -> Result<Self, Fault> {
         Self::open_sized(data_dir, crate::RocksMemory::FILE_BYTES)
     }
@@ -118,17 +114,16 @@ impl RocksLog {
         opening::open(data_dir, file_bytes)
     }
 
-    /// Makes the log below `data_dir` go on where the state ends, whatever happened to it: the way of
-    /// `--accept-data-loss`, before [`Self::open`]. `applied`: the last entry in the state. What follows it without a
-    /// gap is kept. Blocks.
+    /// Implements `--accept-data-loss`: repairs the log so that it continues after `applied`, the state's last entry.
+    /// Entries that follow without a gap are kept. Call before [`Self::open`]. Blocks.
     ///
     /// # Errors
-    /// [`Fault::Storage`]; [`Fault::UnknownFormat`] for entries of a newer build, which stay as they are.
+    /// [`Fault::Storage`]; [`Fault::UnknownFormat`] for entries of a newer build, which are left unchanged.
     pub fn accept_loss(data_dir: &Path, applied: Option<Position>) -> Result<(), Fault> {
         mending::accept_loss(data_dir, applied)
     }
 
-    /// Makes an empty log below `data_dir` that goes on after `last`, the end of a state that came from elsewhere. Blocks.
+    /// Creates an empty log in `data_dir` that continues after `last`, the last entry of a restored state. Blocks.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -137,11 +132,11 @@ impl RocksLog {
     }
 }
 
-/// Where a stopped node's log below `data_dir` begins and ends; `None` if there is none. The newest entries are checked,
-/// nothing is changed. Blocks.
+/// Reads the status of a stopped node's log, or `None` if there is no log. Verifies the newest entries and changes
+/// nothing. Blocks.
 ///
 /// # Errors
-/// As [`RocksLog::open`].
+/// See [`RocksLog::open`].
 pub fn survey(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
     opening::survey(data_dir)
 }
@@ -179,7 +174,8 @@ impl State {
         }
     }
 
-    /// Refuses a hole. (The image's own check would not do: it does not know what is on disk only.)
+    /// Rejects an append that would leave a gap. The in-memory tail cannot check this, because it lacks the entries
+    /// that are only on disk.
     fn check(&self, write: &LogWrite) -> Result<(), Fault> {
         let LogWrite::Append(records) = write else {
             return Ok(());
@@ -232,7 +228,7 @@ impl Shared {
         bytes.map(|b| decode_entry(&Bytes::from(b))).transpose()
     }
 
-    /// Entries of `[from, to)` on disk, chained and without holes.
+    /// Reads the entries in `[from, to)` from disk, verifying their checksum chain and that none is missing.
     fn scan(&self, from: u64, to: u64, max_bytes: u64) -> Result<Vec<LogRecord>, Fault> {
         let entries = family(&self.db, ENTRIES)?;
         let start = key(from);
@@ -271,7 +267,8 @@ impl Shared {
         state.generation += 1;
         state.tail.truncate_after(after);
         state.last = match after {
-            // What is left is synced and no queued write touches it, else it would be in memory.
+            // The new last entry is safe to read from disk. If it were unsynced or had a queued write, it would be in
+            // memory.
             Some(after) if reaches_disk && after >= state.first => {
                 let stored = self.stored(after)?;
                 let Some(stored) = stored else {
@@ -383,7 +380,7 @@ impl LogStore for RocksLog {
             let mut taken = match self.shared.scan(start, on_disk_to, max_bytes) {
                 Ok(taken) => taken,
                 Err(fault) => {
-                    // Perhaps only the effect of a purge that ran meanwhile.
+                    // A concurrent purge or truncation may have caused the error, so retry in that case.
                     if self.shared.state.lock().generation != generation {
                         continue;
                     }

@@ -1,11 +1,9 @@
-//! How RocksDB is set up: memory, instance, families.
+//! Defines RocksDB's options for memory, the state database and its column families.
 //!
-//! Purpose: the one place with engine options, and the reason for each that is not obvious.
-//! Callers: `store::rocks`; whoever opens the Raft log may take its block cache from the same
-//! [`RocksMemory`].
-//! Invariants: no write-ahead log and atomic flush always go together (the Raft log replays what
-//! was not flushed, and all families must come back at the same write); nothing is merged, expired
-//! or filtered by compaction, so that replicas do not differ in time.
+//! Invariants:
+//! 1. Disabling the write-ahead log requires atomic flushes. The Raft log replays unflushed writes, so all column
+//!    families must recover to the same write.
+//! 2. Compaction never merges, expires or filters rows, so its timing cannot make replicas differ.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
@@ -18,11 +16,10 @@ const MIB: usize = 1 << 20;
 /// Table files up to this size mean a disk of at most 1 GiB.
 const TINY_FILE_BYTES: usize = 8 * MIB;
 
-/// Memory shared by everything that one process opens in RocksDB, and the files that one instance may keep open.
+/// The memory budgets that a process's RocksDB instances share, and each instance's limit on open files.
 ///
-/// Two caps, not one: blocks (data, indexes and filters) stay within the cache, memtables within
-/// their own budget. Charging memtables to a small cache would let a burst of writes evict every
-/// block.
+/// The block cache (data, indexes and filters) and the memtables have separate limits. Charging memtables to a small
+/// cache would let a burst of writes evict every block.
 #[derive(Clone)]
 pub struct RocksMemory {
     cache: Cache,
@@ -32,21 +29,21 @@ pub struct RocksMemory {
 }
 
 impl RocksMemory {
-    /// Default for blocks: 64 MiB.
+    /// Default size of the block cache.
     pub const CACHE_BYTES: usize = 64 * MIB;
-    /// Default for memtables: 128 MiB. The caller flushes at 64 MiB already; the rest is for the
-    /// memtables that are being written out meanwhile.
+    /// Default memtable budget. The caller flushes at 64 MiB, and the rest is for memtables that are still being
+    /// written out.
     pub const MEMTABLE_BYTES: usize = 128 * MIB;
-    /// Default for open files of an instance; more bring nothing.
+    /// Default limit on an instance's open files. More would not help.
     pub const OPEN_FILES: u16 = 1_000;
     /// Default size of a table file, and of the memtable that becomes one: 64 MiB.
     pub const FILE_BYTES: usize = 64 * MIB;
-    /// Most files that one compaction reads. Its output needs that much free space until it ends.
+    /// Maximum number of files that one compaction reads. It temporarily needs that much free space for its output.
     pub const COMPACTION_FILES: usize = 25;
 
-    /// `cache_bytes` for blocks (a hard cap but for blocks in use), `memtable_bytes` for memtables
-    /// (a soft one: near it a flush starts, and writers are never stopped for it, since a scan that
-    /// holds an old memtable while it waits for the writer would then wait for ever).
+    /// Creates the memory budgets. `cache_bytes` is a hard limit, except for blocks in use. `memtable_bytes` is a soft
+    /// limit that triggers flushes. It never stalls writers, because a scan that holds an old memtable while waiting
+    /// for the writer would deadlock.
     #[must_use]
     pub fn new(cache_bytes: usize, memtable_bytes: usize) -> Self {
         Self {
@@ -57,28 +54,27 @@ impl RocksMemory {
         }
     }
 
-    /// The same with at most `open_files` open in an instance; others are opened again when they are read. Below
-    /// some forty, reads wait for that.
+    /// Sets an instance's limit on open files. Below about forty, reads slow down because files must be reopened.
     #[must_use]
     pub fn with_open_files(mut self, open_files: u16) -> Self {
         self.open_files = open_files;
         self
     }
 
-    /// The same with table files of `file_bytes`. Flushes and compactions write in proportion to it.
+    /// Sets the size of table files. The size of flushes and compactions is proportional to it.
     #[must_use]
     pub const fn with_file_bytes(mut self, file_bytes: usize) -> Self {
         self.file_bytes = file_bytes;
         self
     }
 
-    /// The block cache, to share.
+    /// The shared block cache.
     #[must_use]
     pub fn cache(&self) -> &Cache {
         &self.cache
     }
 
-    /// Bytes of blocks held, and of those the bytes in use right now.
+    /// Returns the block cache's used bytes, and how many of those are pinned.
     #[must_use]
     pub fn cache_usage(&self) -> (usize, usize) {
         (self.cache.get_usage(), self.cache.get_pinned_usage())
@@ -104,11 +100,11 @@ pub(super) fn instance(memory: &RocksMemory) -> Options {
     options.set_paranoid_checks(true);
     options.set_write_buffer_manager(&memory.memtables);
     options.set_max_background_jobs(2);
-    // One writer: the machinery for many costs more than it gives.
+    // There is only one writer, so support for concurrent writes would be pure overhead.
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_open_files(memory.open_files.into());
     options.set_bytes_per_sync(MIB as u64);
-    // Files of a dropped scan are deleted by a background thread, not by the reader.
+    // When a scan ends, let a background thread delete the obsolete files that it held.
     options.set_avoid_unnecessary_blocking_io(true);
     options.set_max_manifest_file_size(16 * MIB);
     options.set_stats_dump_period_sec(0);
@@ -119,7 +115,7 @@ pub(super) fn instance(memory: &RocksMemory) -> Options {
     options
 }
 
-/// Every family of an instance with its options.
+/// The descriptors of all column families, with their options.
 pub(super) fn families(memory: &RocksMemory) -> Vec<ColumnFamilyDescriptor> {
     let families = Family::ALL.into_iter();
     families
@@ -127,14 +123,14 @@ pub(super) fn families(memory: &RocksMemory) -> Vec<ColumnFamilyDescriptor> {
         .collect()
 }
 
-/// How a family is used, which decides its filters, compression and compaction.
+/// A column family's access pattern, which decides its filters, compression and compaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
     /// Singletons and counters: small, always in memory.
     Tiny,
-    /// Read by whole key, often one that is absent.
+    /// Point lookups, often for keys that do not exist.
     Lookup,
-    /// Read by whole key that nearly always exists, or by range; mostly cold.
+    /// Mostly cold data, read by range or by keys that nearly always exist.
     Archive,
     /// Inserted, scanned from a watermark, deleted; never looked up by key.
     Queue,
@@ -164,7 +160,7 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
     let mut options = Options::default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
-    // Ten families hold a block each as soon as they are written to.
+    // Keep arena blocks small, because each of the ten column families allocates one on its first write.
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_compression_type(DBCompressionType::Lz4);
@@ -172,33 +168,35 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
         Use::Tiny => {}
         Use::Lookup => {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
-            // Whatever is created is looked for first: half a MiB of filter spares that a walk through the memtable.
+            // Every insert first checks that its key is absent. A bloom filter of half a MiB avoids searching the
+            // memtable for it.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(1.0 / 128.0);
         }
         Use::Archive => {
-            // With one compression, files move down without being rewritten. A tiny disk has no space for the second copy.
+            // A different compression for the last level forces files to be rewritten. A tiny disk has no space for
+            // that copy.
             if memory.file_bytes > TINY_FILE_BYTES {
                 options.set_bottommost_compression_type(DBCompressionType::Zstd);
             }
-            // Its keys are found nearly always: a filter of the last level would be pure cost.
+            // Lookups nearly always succeed here, so a bloom filter on the last level would be wasted.
             options.set_optimize_filters_for_hits(true);
-            // A delete is tiny and the payload behind it is not, so the size of a level does not show how much a compaction
-            // would free. A small disk cannot wait for that space.
+            // A tombstone is tiny compared with the payload that it deletes, so level sizes hide how much compaction
+            // would free. On a small disk, compact files with many tombstones early.
             if memory.file_bytes < RocksMemory::FILE_BYTES {
                 options.add_compact_on_deletion_collector_factory(128, 64, 0.25);
             }
         }
-        // A file in which half of the entries are deletes is compacted soon: scans that start at a
-        // watermark do not walk them, but they hold space and the keys that they delete.
+        // Compact files that are half tombstones early. Scans start at a watermark and skip them, but the tombstones
+        // and their deleted keys use space.
         Use::Queue => options.add_compact_on_deletion_collector_factory(4_096, 2_048, 0.5),
     }
     options.set_block_based_table_factory(&table(kind, memory));
     options
 }
 
-/// Blocks, index and filters. Everything goes through the cache, so that memory does not grow with
-/// the data; indexes and filters are cut into partitions, so that a lookup loads a few KiB of them.
+/// Table options. Data, indexes and filters all use the block cache, so memory does not grow with the data. Indexes and
+/// filters are partitioned, so a lookup loads only a few KiB of them.
 fn table(kind: Use, memory: &RocksMemory) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&memory.cache);
@@ -218,7 +216,7 @@ fn table(kind: Use, memory: &RocksMemory) -> BlockBasedOptions {
     table
 }
 
-/// Writes bypass the write-ahead log: the Raft log is it.
+/// Writes bypass RocksDB's write-ahead log, because the Raft log serves as one.
 pub(super) fn write() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
@@ -239,8 +237,7 @@ pub(super) fn read() -> ReadOptions {
     options
 }
 
-/// A scan of `range`: bounded on both sides where the range is, so that it never walks deletes
-/// beyond.
+/// Read options for scanning `range`. Iterator bounds stop the scan from visiting tombstones outside it.
 pub(super) fn scan(range: &KeyRange) -> ReadOptions {
     let mut options = read();
     options.set_total_order_seek(true);

@@ -1,8 +1,4 @@
-//! What the engine says about itself, for metrics.
-//!
-//! Purpose: sizes, debts and stalls as plain numbers.
-//! Callers: `node` (metrics), tests and measurements.
-//! All figures are of one node and of this moment; estimates are named so.
+//! Collects RocksDB's current sizes, compaction backlog and write stalls on this node, for metrics.
 
 use rocksdb::properties;
 
@@ -11,7 +7,7 @@ use super::options::RocksMemory;
 use punctual_base::fault::Fault;
 use punctual_store::{Family, PerFamily};
 
-/// Figures of one family.
+/// Statistics of one column family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FamilyStatistics {
     /// Live keys, estimated from entries and deletes.
@@ -24,14 +20,13 @@ pub struct FamilyStatistics {
     pub compaction_debt_bytes: u64,
 }
 
-/// Figures of a store.
+/// Statistics of the whole state store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RocksStatistics {
-    /// Each family.
     pub families: PerFamily<FamilyStatistics>,
     /// Bytes of blocks in the cache (shared by the process).
     pub cache_bytes: u64,
-    /// Bytes of those in use right now.
+    /// Bytes of cached blocks that are in use right now.
     pub cache_pinned_bytes: u64,
     /// Bytes of all memtables, those being written out included.
     pub memtable_bytes: u64,
@@ -41,7 +36,7 @@ pub struct RocksStatistics {
     pub flush_count: u64,
     /// Whether writes wait for flush or compaction.
     pub write_stopped: bool,
-    /// Bytes a second that writes are slowed to; 0 when they are not.
+    /// The rate in bytes per second to which writes are throttled, or 0 if they are not.
     pub write_delay_rate: u64,
     /// Errors in the background since the start.
     pub background_error_count: u64,

@@ -1,5 +1,4 @@
-//! What only the store on disk can get wrong: directories, formats, damage; the rest is the
-//! conformance suite.
+//! Runs the conformance suite on RocksDB, and tests disk-specific behaviour: directories, formats and corruption.
 
 mod crash;
 
@@ -14,12 +13,12 @@ use super::*;
 use punctual_store::conformance::{Subject, contents, copy, puts};
 use punctual_store::conformance_suite;
 
-/// Little memory, so that small tests flush and evict too.
+/// A small memory budget, so that even small tests cause flushes and evictions.
 fn memory() -> RocksMemory {
     RocksMemory::new(4 << 20, 8 << 20)
 }
 
-/// Stores in one temporary directory; a restart closes and opens again (kills are in `crash`).
+/// Creates stores in a temporary directory. A restart closes and reopens the store; the `crash` module tests kills.
 struct OnDisk {
     root: TempDir,
     created: Cell<u32>,
@@ -84,7 +83,7 @@ fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Changes the raw instance of generation 1 behind the store's back.
+/// Modifies the database of generation 1 directly, bypassing the store.
 fn tamper(dir: &TempDir, change: impl FnOnce(&mut instance::Db)) {
     let path = dir.path().join("state/1");
     let settings = options::instance(&memory());
@@ -241,7 +240,7 @@ fn discarded_files_leave_the_disk() {
             store.flush().unwrap();
         }
     }
-    // Files of level 0 are never discarded: push them down, still one file for each flush.
+    // Files in level 0 are never discarded, so compact them to a lower level. Each flush still has its own file.
     let live = store.live();
     let family = live.family(Family::DueHour).unwrap();
     live.db()
@@ -336,7 +335,7 @@ fn a_flipped_byte_is_an_error_or_harmless_and_never_another_answer() {
     assert!(errors > 20, "only {errors} of 40 flips were seen");
 }
 
-/// Flips a byte of every large table of generation 1 where it lies, as an ill disk does.
+/// Simulates a faulty disk by flipping a bit in each large table file of generation 1.
 fn flip(dir: &TempDir) {
     use std::os::unix::fs::FileExt;
     for entry in fs::read_dir(dir.path().join("state/1")).unwrap() {
@@ -352,7 +351,7 @@ fn flip(dir: &TempDir) {
     }
 }
 
-/// A thousand rows that do not compress, in tables.
+/// Creates a store with a thousand incompressible rows, flushed to table files.
 fn filled() -> (TempDir, RocksStore) {
     let (dir, store) = opened();
     for n in 0..1_000_u64 {
@@ -398,7 +397,7 @@ fn an_unreadable_row_is_told_of_whoever_reads_it() {
 #[test]
 fn a_damaged_table_is_not_sent() {
     let (dir, store) = filled();
-    // Everything is in the cache and reads well.
+    // Load all rows into the block cache, where they stay readable after the files are damaged.
     assert_eq!(contents(&store).len(), 1_000);
     let good = store.checkpoint().unwrap();
     good.verify().unwrap();

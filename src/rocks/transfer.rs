@@ -1,10 +1,8 @@
-//! Images as files: RocksDB checkpoints out, stagings in.
+//! Creates RocksDB checkpoints for sending while writes continue, and stages received ones for installation.
 //!
-//! Purpose: send a consistent image while writes go on, and put one together until it may replace
-//! the content.
-//! Callers: `store::rocks` only.
-//! Invariant: a checkpoint costs hard links, not copies, and is gone with its last user; a staging
-//! is a complete, synced, opened instance before it can be installed.
+//! Invariants:
+//! 1. A checkpoint uses hard links rather than copies, and is deleted when its last reference is dropped.
+//! 2. A staged checkpoint must be complete, synced and opened before it can be installed.
 
 use std::any::Any;
 use std::fs::{self, File, OpenOptions};
@@ -25,14 +23,14 @@ use punctual_store::{
     Checkpoint, CheckpointFile, Direction, Family, KeyRange, Staging, View, is_plain_file_name,
 };
 
-/// Memory for reading an image once.
+/// Memory budget for verifying a checkpoint.
 const VERIFY_BYTES: usize = 8 << 20;
-/// Files that stay open meanwhile.
+/// Maximum number of open files while verifying a checkpoint.
 const VERIFY_FILES: u16 = 40;
-/// Files that describe the sender's options; the receiver has its own.
+/// Name prefix of RocksDB's options files. They are not sent, because the receiver has its own options.
 const SETTINGS: &str = "OPTIONS-";
 
-/// Hard links to the files of one moment.
+/// A point-in-time copy of the database, made of hard links.
 pub(super) struct RocksCheckpoint {
     directory: Arc<Directory>,
     files: Vec<CheckpointFile>,
@@ -41,8 +39,8 @@ pub(super) struct RocksCheckpoint {
 }
 
 impl RocksCheckpoint {
-    /// Links `instance` as it is now into `directory`, which must not exist. Flushes first: without
-    /// a write-ahead log only flushed rows are in files.
+    /// Creates a checkpoint of `instance` in `directory`, which must not exist. This flushes first, because without a
+    /// write-ahead log only flushed rows are in files.
     pub(super) fn take(
         instance: &Instance,
         directory: Arc<Directory>,
@@ -122,7 +120,7 @@ impl Checkpoint for RocksCheckpoint {
         if *is_verified {
             return Ok(());
         }
-        // Not the common cache: a block that it holds is good, whatever has become of the file.
+        // Use a separate cache, because intact blocks in the shared one would hide damage to the files.
         let memory = RocksMemory::new(VERIFY_BYTES, VERIFY_BYTES).with_open_files(VERIFY_FILES);
         let image = Instance::open_read_only(Arc::clone(&self.directory), &memory)?;
         for family in Family::ALL {
@@ -140,11 +138,11 @@ impl Checkpoint for RocksCheckpoint {
     }
 }
 
-/// Received files in the directory of the next generation.
+/// A checkpoint being received into the directory of the next generation.
 pub(super) struct RocksStaging {
-    /// The generation it becomes.
+    /// The generation number that this checkpoint gets when it is installed.
     pub(super) number: u64,
-    /// The instance, once sealed.
+    /// The opened database, once all files are received and verified.
     pub(super) sealed: Option<Arc<Instance>>,
     /// The file being appended to.
     open: Option<(String, File)>,
@@ -153,7 +151,7 @@ pub(super) struct RocksStaging {
 }
 
 impl RocksStaging {
-    /// An empty staging in `directory`, which must not exist and goes with the staging.
+    /// Creates an empty staging area in `directory`, which must not exist yet. It is deleted on drop unless installed.
     pub(super) fn new(
         number: u64,
         directory: Arc<Directory>,

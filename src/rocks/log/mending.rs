@@ -1,12 +1,10 @@
-//! A log that has lost data, made usable again: the way of `--accept-data-loss`.
-//!
-//! Purpose: a node that is alone can go on from its state, whatever happened to the log beside it.
-//! Callers: [`RocksLog::accept_loss`](super::RocksLog::accept_loss) and [`RocksLog::begin_after`](super::RocksLog::begin_after),
+//! Repairs a log that has lost data, so that a single node can continue from its state (`--accept-data-loss`). Runs
 //! before the log is opened.
+//!
 //! Invariants:
-//! 1. Entries that follow the state without a gap are kept; nothing else is.
-//! 2. A log that does not even open is set aside, never deleted.
-//! 3. Doing it twice changes nothing.
+//! 1. Only entries that follow the state without a gap are kept.
+//! 2. A log that cannot be opened is moved aside, never deleted.
+//! 3. The repair is idempotent.
 
 use std::fs;
 use std::path::Path;
@@ -52,7 +50,7 @@ pub(super) fn begin_after(data_dir: &Path, last: Position) -> Result<(), Fault> 
     Witness::reset(data_dir, &state.status())
 }
 
-/// Keeps what does not open for whoever wants to look at it.
+/// Renames an unreadable log to `log-damaged-N`, so that it can be inspected later.
 fn set_aside(data_dir: &Path, why: &str) -> Result<(), Fault> {
     let free = |n: &u32| !data_dir.join(format!("log-damaged-{n}")).exists();
     let number = (1..=u32::MAX).find(free).unwrap_or(u32::MAX);
@@ -63,10 +61,10 @@ fn set_aside(data_dir: &Path, why: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// What of the log goes on where the state ends.
+/// The part of the log that directly follows the state's last entry.
 #[derive(Debug, Default)]
 struct Rest {
-    /// The end of the last entry in the state; `None` if the log does not know it.
+    /// Checksum and end offset of the state's last entry, or `None` if the log does not have them.
     start: Option<End>,
     /// The last entry that follows without a gap.
     last: Option<u64>,
@@ -88,7 +86,8 @@ fn following(db: &DB, applied: Option<Position>) -> Result<Rest, Fault> {
     let mut rest = Rest::default();
     if let Some(position) = applied {
         let held = db.get_cf(&entries, key(position.index)).ok().flatten();
-        // Purged or damaged, it says nothing; another entry in its place says that this log is not that of the state.
+        // A purged or damaged entry proves nothing. A different entry at this index means that the log does not match
+        // the state.
         match held.map(|bytes| decode_entry(&Bytes::from(bytes))) {
             Some(Ok(stored)) if stored.record.position != position => return Ok(rest),
             Some(Ok(stored)) => rest.start = Some(end_of(&stored)),
@@ -121,7 +120,7 @@ fn following(db: &DB, applied: Option<Position>) -> Result<Rest, Fault> {
     Ok(rest)
 }
 
-/// The newest vote that anything remembers: a term is never used twice.
+/// The highest vote found in the log, the high-water mark file or the state, so that no term is reused.
 fn last_vote(data_dir: &Path, db: &DB, applied: Option<Position>) -> Option<LogVote> {
     let in_log = opening::meta(db, VOTE).ok().flatten();
     let in_log = in_log.and_then(|bytes| decode_vote(&bytes).ok());
@@ -149,7 +148,7 @@ fn restart(
     batch.delete_range_cf(&entries, &key(past)[..], &[u8::MAX; 9][..]);
     match applied {
         Some(position) => {
-            // Where the log does not know the entry, the chain begins anew.
+            // If the log lacks the entry's checksum, start a new checksum chain.
             let end = rest.start.unwrap_or(End {
                 chain: position.index,
                 offset: 0,
@@ -163,7 +162,8 @@ fn restart(
         }
         None => batch.delete_cf(&meta, PURGED),
     }
-    // With neither state nor log the node begins anew: with a vote it would wait for others for ever.
+    // With neither state nor log, drop the vote so that the node starts afresh. Otherwise it would wait for other nodes
+    // forever.
     match vote.filter(|_| applied.is_some() || rest.last.is_some()) {
         Some(vote) => batch.put_cf(&meta, VOTE, encode_vote(&vote)),
         None => batch.delete_cf(&meta, VOTE),

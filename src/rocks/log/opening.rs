@@ -1,4 +1,4 @@
-//! Opening the log: options, what is on disk, and whether it can be trusted.
+//! Opens the Raft log's database, loads its newest entries, and checks them for damage and data loss.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ use punctual_store::log::image::{Image, Placed};
 use punctual_store::log::record::{Stored, Watermark, decode_entry, decode_vote, decode_watermark};
 use punctual_store::log::witness::{Loss, Witness};
 
-/// Entries checked at every start, besides those that apply will read anyway.
+/// Maximum number of recent entries verified at startup. Others are verified when they are read.
 const CHECKED_MAX: usize = 4_096;
 const WRITE_BUFFER_BYTES: usize = 16 * 1024 * 1024;
 
@@ -48,8 +48,8 @@ fn entries_options(file_bytes: usize) -> Options {
     options.set_write_buffer_size(file_bytes.min(WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
-    // Entries are written once, read rarely and purged in whole files: compaction would be work for nothing.
-    // But only files below level 0 can be purged, and a small disk has no space for many that wait.
+    // Entries are written once, rarely read, and purged as whole files, so delay compaction. But files in level 0
+    // cannot be purged, so a small disk must compact sooner.
     let is_small = file_bytes < RocksMemory::FILE_BYTES;
     options.set_level_zero_file_num_compaction_trigger(if is_small { 4 } else { 16 });
     options.set_level_zero_slowdown_writes_trigger(64);
@@ -63,7 +63,7 @@ fn meta_options() -> Options {
     options
 }
 
-/// The database alone, made if missing.
+/// Opens or creates the log's database, without loading it or starting threads.
 pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
     sized_database(data_dir, RocksMemory::FILE_BYTES)
 }
@@ -92,7 +92,7 @@ fn families(file_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     ]
 }
 
-/// The torn last record that may be why the database at `path` did not open.
+/// If opening failed because of corruption, looks for a partly written last record that would explain it.
 fn torn_tail(path: &Path, opened: &Result<DB, Fault>) -> Result<Option<TornTail>, Fault> {
     match opened {
         Err(Fault::Corrupt(_)) => {
@@ -104,7 +104,7 @@ fn torn_tail(path: &Path, opened: &Result<DB, Fault>) -> Result<Option<TornTail>
 
 pub(super) fn open(data_dir: &Path, file_bytes: usize) -> Result<RocksLog, Fault> {
     open_intact(data_dir, file_bytes).map_err(|fault| match fault {
-        // Whatever is damaged, others count on what it said.
+        // Treat any damage as data loss, because other nodes rely on what this log acknowledged.
         Fault::Corrupt(why) => Loss::of(why).into(),
         other => other,
     })
@@ -142,7 +142,7 @@ pub(super) fn survey(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
     };
     let mut opened = open(&options);
     if torn_tail(&path, &opened)?.is_some() {
-        // A reader changes no file: it stops at the record that the next start will remove.
+        // A read-only open must not repair the file. Stop at the torn record, which the next start will remove.
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         opened = open(&options);
     }
@@ -155,7 +155,7 @@ pub(super) fn meta(db: &DB, name: &[u8]) -> Result<Option<Bytes>, Fault> {
     Ok(value.map(Bytes::from))
 }
 
-/// The newest entries, oldest first, each chained to the one before it.
+/// Reads the newest entries, oldest first, and verifies their checksum chain.
 fn newest(db: &DB) -> Result<Vec<Stored>, Fault> {
     let entries = family(db, ENTRIES)?;
     let mut taken: Vec<Stored> = Vec::new();
@@ -192,7 +192,7 @@ fn first_on_disk(db: &DB) -> Result<Option<Stored>, Fault> {
         .transpose()
 }
 
-/// The first entry is that after the purge watermark, or entry 0 where nothing was purged.
+/// Checks that the first entry directly follows the purge watermark, or is entry 0 if nothing was purged.
 fn check_start(first: &Stored, purged: Option<&Watermark>) -> Result<(), Fault> {
     let index = first.record.position.index;
     let (due, is_chained) = match purged {
@@ -210,7 +210,7 @@ fn check_start(first: &Stored, purged: Option<&Watermark>) -> Result<(), Fault> 
     }
 }
 
-/// What is on disk, for memory and for the writer.
+/// Loads the log's in-memory state and the writer's state from disk.
 pub(super) fn load(db: &DB) -> Result<(State, OnDisk), Fault> {
     let vote = meta(db, VOTE)?.as_ref().map(decode_vote).transpose()?;
     let purged = meta(db, PURGED)?

@@ -1,4 +1,4 @@
-//! Tests of the log on disk: order, restart, damage, loss.
+//! Tests the RocksDB log: write order, restarts, corruption and data loss.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -93,7 +93,7 @@ fn purge_beyond_the_end_starts_anew_there() -> Result<(), Fault> {
     Ok(())
 }
 
-/// The same random writes into both stores lead to the same log, across restarts.
+/// The disk and memory implementations produce the same log from the same random writes, even across restarts.
 #[test]
 fn disk_and_memory_agree_on_random_histories() -> Result<(), Fault> {
     use rand::{RngExt, SeedableRng};
@@ -159,7 +159,7 @@ fn entries_beyond_memory_are_read_from_disk_within_bounds() -> Result<(), Fault>
         at += taken.len() as u64;
     }
     assert_eq!(log.read(10, 12, u64::MAX)?.len(), 2);
-    // Truncate into what only the disk holds.
+    // Truncate back to an entry that is no longer in memory.
     write(&log, LogWrite::TruncateAfter(Some(5)))?;
     write(&log, records(2, 6..8))?;
     assert_eq!(indexes(&log)?.last(), Some(&(2, 7)));
@@ -176,7 +176,7 @@ fn newest_wal(dir: &Path) -> Result<std::path::PathBuf, Fault> {
     logs.pop().ok_or_else(|| Fault::invariant("no WAL"))
 }
 
-/// A copy taken as a killed process would leave it.
+/// Copies an open log's files, which gives the state that a killed process would leave.
 fn killed(log: &RocksLog, from: &Path) -> Result<tempfile::TempDir, Fault> {
     log.shared.witness.raise()?;
     let copy = tempfile::tempdir().map_err(io)?;
@@ -215,7 +215,7 @@ fn flipped_bit_in_the_write_ahead_log_never_passes_for_a_shorter_log() -> Result
 
 #[test]
 fn torn_last_record_is_removed_unless_it_was_known_to_be_durable() -> Result<(), Fault> {
-    // One fragment, and fragments in four blocks.
+    // Test a record that fits in one block of the write-ahead log, and one that spans four.
     for size in [1_000, 100_000] {
         let dir = tempfile::tempdir().map_err(io)?;
         let log = RocksLog::open(dir.path())?;
@@ -299,7 +299,7 @@ fn grouped_writers_share_syncs() -> Result<(), Fault> {
     Ok(())
 }
 
-/// Sends everything written so far to files that can be dropped as a whole.
+/// Flushes and compacts all entries into table files that a purge can delete.
 fn compact(log: &RocksLog) -> Result<(), Fault> {
     let db = &log.shared.db;
     let entries = family(db, ENTRIES)?;
@@ -315,7 +315,7 @@ fn files_stay_until_the_purge_that_empties_them_is_synced() -> Result<(), Fault>
     write(&log, records(1, 0..50))?;
     compact(&log)?;
     write(&log, records(1, 50..60))?;
-    // The writer stands in a callback, as it would in a slow sync, while the purge waits behind it.
+    // Block the writer in a callback, like a slow sync, so that the purge stays queued.
     let (reached, standing) = mpsc::channel();
     let (go_on, wait) = mpsc::channel::<()>();
     let stand = Box::new(move |_| {
@@ -347,7 +347,7 @@ fn files_stay_until_the_purge_that_empties_them_is_synced() -> Result<(), Fault>
     Ok(())
 }
 
-/// What a crash between dropped files and their purge watermark left before.
+/// Builds a log whose first files were deleted without recording a purge watermark.
 fn without_its_start(upto: u64) -> Result<tempfile::TempDir, Fault> {
     let dir = tempfile::tempdir().map_err(io)?;
     let log = RocksLog::open(dir.path())?;
@@ -382,7 +382,7 @@ fn log_without_its_start_goes_on_from_the_state() -> Result<(), Fault> {
 #[test]
 fn log_that_does_not_reach_the_state_begins_anew_after_it() -> Result<(), Fault> {
     let dir = without_its_start(20)?;
-    // Entries 11 to 19 are in neither: what follows them cannot be applied.
+    // Entries 11 to 19 are in neither the state nor the log, so the later entries cannot be applied.
     let state = record(3, 10, 0).position;
     RocksLog::accept_loss(dir.path(), Some(state))?;
     let log = RocksLog::open(dir.path())?;

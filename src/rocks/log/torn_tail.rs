@@ -1,9 +1,9 @@
-//! Recognises a write-ahead log whose last record was torn by a power cut.
+//! Recognises a write-ahead log whose last record was only partly written (torn) because of a power cut.
 //!
 //! A disk may write only some sectors of a record that was never synced. RocksDB accepts a last record that is short or
 //! all zeros, but reports any other bad checksum as corruption. The log writer syncs each record before it writes the
-//! next, so a bad record is a torn write only if no valid record follows it. The witness then checks, as at every start,
-//! that nothing known to be durable is missing.
+//! next, so a bad record is a torn write only if no valid record follows it. As at every start, the saved high-water
+//! mark then confirms that nothing durable is missing.
 //!
 //! The file format is RocksDB's (`db/log_format.h`): blocks of 32 KiB that hold fragments, each with a checksum, a
 //! length and a type.
@@ -30,7 +30,8 @@ pub(super) struct TornTail {
 }
 
 impl TornTail {
-    /// Looks at the database in `directory`. `None` if its newest file is intact, or damaged before its last record.
+    /// Looks for a torn record in the newest write-ahead log file. Returns `None` if the file is intact, or is damaged
+    /// before its last record.
     pub(super) fn find(directory: &Path) -> io::Result<Option<Self>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(directory)? {
@@ -85,7 +86,7 @@ fn before_torn_record(file: &[u8]) -> Option<usize> {
         if matches!(kind, FULL | LAST) {
             intact = end;
         }
-        // A block's rest is padding when no header fits in it.
+        // The rest of a block is padding if no header fits in it.
         let rest = BLOCK_BYTES - end % BLOCK_BYTES;
         at = if rest < HEADER_BYTES { end + rest } else { end };
     }

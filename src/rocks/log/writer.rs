@@ -1,4 +1,5 @@
-//! The thread that writes and syncs, and the one that keeps the record beside the log.
+//! Runs the log's two threads. One writes and syncs entries in groups. The other saves the log's high-water mark and
+//! deletes purged files.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -12,21 +13,21 @@ use punctual_base::fault::Fault;
 use punctual_store::log::record::{Watermark, encode_entry, encode_vote, encode_watermark};
 use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, Synced};
 
-/// Most bytes of entries written and synced together.
+/// Limit on the bytes of entries that are written and synced together.
 const GROUP_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// How often the record beside the log follows.
+/// How often the log's high-water mark is saved.
 const WITNESS_PAUSE: Duration = Duration::from_secs(1);
-/// A truncation of more entries than this is written as one range.
+/// A truncation of more entries than this uses one range delete instead of individual deletes.
 const POINT_DELETES_MAX: u64 = 1_024;
 
-/// The end of an entry: its checksum and the bytes of the log up to it.
+/// The chained checksum and byte offset at the end of a log entry.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct End {
     pub(super) chain: u64,
     pub(super) offset: u64,
 }
 
-/// What is on disk, as far as the next write must know.
+/// The state of the log on disk, on which the next write builds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OnDisk {
     pub(super) vote: Option<LogVote>,
@@ -34,7 +35,7 @@ pub(super) struct OnDisk {
     pub(super) mark: Option<Watermark>,
     /// Index of the last entry, or of the watermark when there is none.
     pub(super) last: Option<u64>,
-    /// Where the next entry is chained to.
+    /// The checksum and offset from which the next entry continues.
     pub(super) end: End,
 }
 
@@ -56,7 +57,7 @@ pub(super) fn start(shared: &Arc<Shared>, disk: OnDisk) -> Result<Vec<JoinHandle
     ])
 }
 
-/// What the thread does until the log is closed.
+/// The writer thread's main loop, which runs until the log is closed.
 fn write_on(shared: &Shared) {
     let mut state = shared.state.lock();
     while !(state.closing && state.queue.is_empty()) {
@@ -67,7 +68,7 @@ fn write_on(shared: &Shared) {
     }
 }
 
-/// Writes and syncs what is queued, and tells who waits for it; nothing if another thread is doing that.
+/// Writes and syncs a group of queued writes, then runs their callbacks. Does nothing if another thread is writing.
 #[allow(clippy::disallowed_methods, reason = "a real disk takes real time")]
 pub(super) fn write_group(shared: &Shared, state: &mut MutexGuard<'_, super::State>) {
     let Some(mut disk) = state.disk.take() else {
@@ -94,10 +95,10 @@ pub(super) fn write_group(shared: &Shared, state: &mut MutexGuard<'_, super::Sta
     state.disk = Some(disk);
 }
 
-/// Lets memory forget what is on disk now.
+/// Records a completed sync, and evicts old synced entries from memory.
 fn settle(state: &mut super::State, disk: &OnDisk) {
     state.purged_on_disk = disk.mark.map(|mark| mark.position.index);
-    // Behind a truncation that waits, an index on disk may hold another entry than memory does.
+    // While a truncation is queued, the disk and memory may hold different entries at the same index.
     let truncating = state
         .queue
         .iter()
@@ -123,10 +124,10 @@ fn take_group(queue: &mut std::collections::VecDeque<Queued>) -> Vec<Queued> {
     group
 }
 
-/// Writes a group unsynced, syncs once, and tells the record beside the log.
+/// Writes a group in one batch, syncs once, and updates the high-water mark.
 fn carry_out(shared: &Shared, writes: &[LogWrite], disk: OnDisk) -> Result<OnDisk, Fault> {
     for write in writes {
-        // Before anything of the group is on disk: the record must never claim what a truncation takes away.
+        // Lower the high-water mark first, so that it never covers entries that a truncation has removed.
         if let LogWrite::TruncateAfter(after) = write {
             shared.witness.lower(*after)?;
         }
@@ -155,7 +156,7 @@ fn carry_out(shared: &Shared, writes: &[LogWrite], disk: OnDisk) -> Result<OnDis
 struct Group<'a> {
     shared: &'a Shared,
     batch: WriteBatch,
-    /// What will be on disk after `batch`.
+    /// The state of the log on disk once `batch` is written.
     disk: OnDisk,
     /// Index and end of entries in `batch`, which the database does not hold yet.
     written: Vec<(u64, End)>,
@@ -244,7 +245,7 @@ impl Group<'_> {
         }
         let held = self.disk.last.is_some_and(|last| last >= index);
         let end = if held { self.end_of(index)? } else { None };
-        // Beyond the last entry (an installed snapshot) the chain begins anew.
+        // A purge beyond the last entry (after installing a snapshot) starts a new checksum chain.
         let end = end.unwrap_or(End {
             chain: index,
             offset: self.disk.end.offset,
@@ -268,7 +269,7 @@ impl Group<'_> {
     }
 }
 
-/// Raises the record beside the log once a second, and drops files that a purge has emptied.
+/// Once a second, saves the log's high-water mark and deletes files that contain only purged entries.
 fn watch_on(shared: &Shared) {
     let mut dropped = None;
     loop {
@@ -280,7 +281,7 @@ fn watch_on(shared: &Shared) {
             state.closing || state.failed.is_some()
         };
         if closing {
-            // The last group may still be under way; what it adds is witnessed at the next start.
+            // The last group may still be being written. The next start adds its entries to the high-water mark.
             let _closing = shared.witness.raise();
             return;
         }
@@ -292,7 +293,7 @@ fn watch_on(shared: &Shared) {
     }
 }
 
-/// Drops the files that a purge has emptied since `dropped`, once its watermark is on disk.
+/// Deletes the files of entries purged after index `dropped`, once the purge is synced. Returns the new index.
 pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> {
     let upto = {
         let state = shared.state.lock();
@@ -304,7 +305,8 @@ pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> 
     upto
 }
 
-/// Whole files up to `upto`; what the range deletion left is only space.
+/// Deletes table files that hold only entries up to `upto`. Those entries are already deleted, so this only frees
+/// space.
 pub(super) fn drop_files(shared: &Shared, upto: Option<u64>) {
     let (Some(upto), Ok(entries)) = (upto, family(&shared.db, ENTRIES)) else {
         return;

@@ -1,7 +1,7 @@
-//! Processes killed in mid-load and in mid-install.
+//! Tests recovery after a process is killed while writing or while installing a snapshot.
 //!
-//! A test starts this test binary again as a child that runs one `child_…` test (ignored otherwise)
-//! on a shared directory, and looks at what the child left.
+//! Each test runs this test binary again as a child process, which executes one otherwise ignored `child_…` test. The
+//! parent then inspects the child's directory.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use super::*;
 use punctual_store::{WriteBack, WriteBatch};
 
-/// Tells a child where to work, and at which step to die.
+/// Environment variables that give a child process its directory, and the step after which to abort.
 const PLACE: &str = "PUNCTUAL_TEST_PLACE";
 const STEP: &str = "PUNCTUAL_TEST_STEP";
 
@@ -25,7 +25,7 @@ fn child(test: &str, place: &Path, step: &str) -> Child {
         .unwrap()
 }
 
-/// Where a child works; `None` when it was not started by its parent test and has nothing to do.
+/// The child's working directory, or `None` if no parent test started this process.
 fn place() -> Option<PathBuf> {
     std::env::var_os(PLACE).map(PathBuf::from)
 }
@@ -37,7 +37,7 @@ fn number_in(view: &dyn View, family: Family) -> u64 {
     }
 }
 
-/// The `n`th write: its number and a row in every family.
+/// Builds the `n`th write, which stores `n` and a new row in every column family.
 fn nth_write(n: u64) -> WriteBatch {
     let mut batch = WriteBatch::default();
     let noise = n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
@@ -56,8 +56,8 @@ fn nth_write(n: u64) -> WriteBatch {
 #[ignore = "is killed by its parent test"]
 fn child_writes_without_end() {
     let Some(place) = place() else { return };
-    // Small memtables: about every 1,500 writes RocksDB flushes of its own accord. Empty ones take
-    // 3.5 MiB, so with much less room every write during a flush would start the next one.
+    // Small memtables make RocksDB flush about every 1,500 writes. Empty memtables use 3.5 MiB, so with a much smaller
+    // budget, every write during a flush would start another.
     let store = RocksStore::open(&place, &RocksMemory::new(1 << 20, 12 << 20)).unwrap();
     let store = WriteBack::new(Arc::new(store), 64 << 10);
     let from = number_in(&store, Family::Meta);
@@ -73,8 +73,7 @@ fn child_writes_without_end() {
     }
 }
 
-/// Runs the child until it has said `lines` things, kills it, and tells up to where it was surely
-/// durable.
+/// Kills the child after it has printed `lines` progress lines. Returns the last write that it reported as flushed.
 fn write_and_kill(place: &Path, lines: usize) -> u64 {
     let mut child = child("child_writes_without_end", place, "");
     let said = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -128,7 +127,7 @@ fn after_a_kill_in_mid_load_every_family_stands_at_the_same_write() {
     );
 }
 
-/// Steps of an install after which a process can die.
+/// The steps of an installation after which the child aborts, each with the content expected after a restart.
 const STEPS: [(&str, &[u8]); 6] = [
     ("received", b"old"),
     ("sealed", b"old"),
@@ -157,7 +156,7 @@ fn child_dies_in_mid_install() {
     let _view = staging.seal().unwrap();
     die_after("sealed");
     if ["pointer written", "pointer switched"].contains(&step.as_str()) {
-        // The two halves of the switch, as `install` calls them.
+        // Run the two steps of the generation switch separately, in the same order as `install`.
         let number = store.numbers.lock().generation;
         store.layout.write_pointer_aside(number).unwrap();
         die_after("pointer written");
