@@ -1,9 +1,9 @@
-//! Commands about the cluster: office, watermarks, retention, settings.
+//! Applies cluster-wide commands: leadership changes, clock corrections, watermarks, retention and settings. Submodules
+//! handle tenants, queues, concurrency keys, pauses and tokens.
 //!
-//! Callers: `state::apply`. Tenants and queues are in `admin::objects`, keys in `admin::limits`, pauses in
-//! `admin::pauses`. Invariants:
-//! 1. Term, watermarks, index base and feature level only grow.
-//! 2. Everything a person changes leaves an audit record; what the leader does for itself leaves none.
+//! Invariants:
+//! 1. The term, the watermarks, the index base and the feature level never decrease.
+//! 2. Every change by a user writes an audit record. The leader's own housekeeping does not.
 
 mod limits;
 mod objects;
@@ -32,16 +32,16 @@ use punctual_model::operation::KEPT_MAX;
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
-/// Most chosen ids forgotten by one [`AdvanceRetention`]; the rest of a longer list is passed over.
+/// Maximum number of client-chosen execution ids that one [`AdvanceRetention`] deletes. Further ids are ignored.
 const FORGET_MAX: usize = 900;
-/// Idempotency buckets before the present one that are always kept: answers live at least 24 h.
+/// Number of idempotency buckets kept before the current one, so that stored outcomes last at least 24 hours.
 const IDEMPOTENCY_KEPT: u32 = 2;
-/// An index base is a multiple of this, so that a restore leaves every earlier token behind.
+/// The index base must be a multiple of this step, so that new fencing tokens exceed all earlier ones.
 const INDEX_BASE_STEP: u64 = 1 << 40;
-/// Every number in an answer stays below this.
+/// Exclusive upper limit for integers in API responses, so that JSON clients can represent them exactly.
 const INTEGER_END: u64 = 1 << 53;
 
-/// Puts the entry's term in office, or renews it.
+/// Records the entry's term as the current leader's term. The same term may repeat this; an older term is rejected.
 impl Apply for TakeOffice {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -105,7 +105,8 @@ impl Apply for AdvanceWatermarks {
     }
 }
 
-/// Raises the first kept buckets, never above what log time allows, and forgets pointers to rows below them.
+/// Advances the oldest retained history and idempotency buckets, as far as log time allows. Also deletes pointers to
+/// expired rows.
 impl Apply for AdvanceRetention {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -139,7 +140,7 @@ impl Apply for AdvanceRetention {
     }
 }
 
-/// Deletes the pointer of a chosen id when the history row that it points at is below its watermark.
+/// Deletes the pointer row of a client-chosen execution id if the history row that it points to has expired.
 fn forget(context: &mut Context<'_>, tenant: &TenantId, id: &str) -> Result<(), Fault> {
     let (Ok(tenant), Ok(id)) = (context.tenant(tenant), ExecutionId::new(id)) else {
         return Ok(());
@@ -154,8 +155,8 @@ fn forget(context: &mut Context<'_>, tenant: &TenantId, id: &str) -> Result<(), 
     Ok(())
 }
 
-/// Sets the zone data release or the index base. A base that is no multiple of 2^40, is not larger than the present
-/// one, or would carry tokens past 2^53 changes nothing.
+/// Sets the time zone data release or the index base. An index base is ignored unless it is a multiple of 2^40, larger
+/// than the current base, and below 2^53.
 impl Apply for PutSettings {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -197,7 +198,8 @@ impl Apply for RaiseLevel {
 
     fn reads(&self, _: &mut Rows<'_>) {}
 
-    /// Raises the feature level. What was written by then stays readable, so it never falls.
+    /// Raises the feature level. The level never decreases, because data written at the higher level must stay
+    /// readable.
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         if self.to > context.state.cluster.level() {
             ClusterState::check_level(self.to)?;
@@ -211,12 +213,12 @@ impl Apply for RaiseLevel {
     }
 }
 
-/// The answer to a write of anything but a schedule or an execution.
+/// Builds the outcome of a write to any object other than a schedule or an execution.
 pub(super) const fn written(written: Written, revision: Revision) -> Outcome {
     Outcome::Written { written, revision }
 }
 
-/// Tells the leader that limits, pauses or weights are not what they were.
+/// Notifies the leader that limits, pauses or weights have changed.
 pub(super) fn review(context: &mut Context<'_>) {
     context.effects.push(Effect::ReviewAdmission);
 }

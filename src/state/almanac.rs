@@ -1,8 +1,9 @@
-//! Named calendars and zone data. Apply keeps them and never reads what they say.
+//! Stores named calendars and time zone data. The state machine never interprets their contents.
 //!
-//! Callers: [`crate::apply`]; `schedules` counts who names a calendar. Invariants:
-//! 1. Every calendar that a schedule names exists.
-//! 2. A new rule is taken only with a plan by the latest versions, so the leader's replanning misses no schedule.
+//! Invariants:
+//! 1. Every calendar that a schedule refers to exists.
+//! 2. A new rule is accepted only if it was planned with the latest calendars and time zone data, so the leader's
+//!    replanning misses no schedule.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub(super) fn load(view: &dyn View) -> Result<Almanac, Fault> {
     Ok(almanac)
 }
 
-/// Whether a put was planned with calendars and zone data that it may use.
+/// Whether `put` was planned with the latest calendars and time zone data, or keeps the schedule's rule and data
+/// versions unchanged.
 pub(super) fn admits(
     almanac: &Almanac,
     tenant: TenantNo,
@@ -53,7 +55,7 @@ pub(super) fn admits(
     stays || (exist && put.basis == almanac.basis(tenant, rule))
 }
 
-/// Counts a schedule in (1) or out (−1) at each calendar that its rule names.
+/// Adds `by` (1 or −1) to the reference count of each calendar that `rule` uses.
 pub(super) fn count(
     context: &mut Context<'_>,
     tenant: TenantNo,

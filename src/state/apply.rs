@@ -1,9 +1,10 @@
-//! Applies one entry: commands in order, outcomes by position.
+//! Applies the commands of one log entry in order, and returns one outcome for each. This module defines the [`Apply`]
+//! trait, checks the leader's term, and handles idempotency keys.
 //!
-//! Purpose: what every command has to say of itself ([`Apply`]), the check of office, and idempotency around every
-//! command that carries a key. Callers: [`crate::replica`], the reference tests. Invariants:
-//! 1. A batch whose term is not in office changes nothing but time (its commands answer `NotInOffice`).
-//! 2. An outcome under an idempotency key is stored in the entry that produced it, unless it is a refusal.
+//! Invariants:
+//! 1. An entry whose term is not the current leader's only advances log time. Its commands are rejected with
+//!    `NotInOffice`.
+//! 2. The outcome of a command with an idempotency key is stored in the same entry, unless the command was rejected.
 
 use crate::context::Context;
 use crate::control::{edited_by, guarded};
@@ -28,29 +29,30 @@ use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, View, WriteBatch, keys};
 
-/// What applying one batch gave.
+/// The result of applying one batch of commands.
 #[derive(Debug)]
 pub struct AppliedBatch {
-    /// By position of the command.
+    /// One outcome for each command, in command order.
     pub outcomes: Vec<Outcome>,
-    /// For the leader.
+    /// Hints for the leader, such as timers to set.
     pub effects: Vec<Effect>,
-    /// For the store.
+    /// The changes that the caller must write to the store.
     pub writes: WriteBatch,
-    /// Replicated time after it.
+    /// Log time after the batch.
     pub now: Timestamp,
 }
 
-/// Stands for "no tenant" in keys of audit records and idempotency answers: tenants are numbered from 1.
+/// Stands for "no tenant" in the keys of audit and idempotency records. Real tenants are numbered from 1.
 pub(super) const NO_TENANT: TenantNo = TenantNo(0);
-/// Idempotency answers are found in this many buckets of twelve hours back: 24 h and what is left of the present one.
+/// Number of 12-hour buckets searched for an idempotency record: the current bucket and the 24 hours before it.
 const IDEMPOTENCY_BUCKETS: u32 = 3;
 
-/// Applies `batch`, the entry at `position`. `base` is the store without it. Afterwards `state` holds it, and the caller
-/// writes [`AppliedBatch::writes`]; if that fails the node must stop.
+/// Applies `batch`, the log entry at `position`, and updates `state`. `base` is the store before the entry. The caller
+/// must write [`AppliedBatch::writes`], and must stop the node if that fails.
 ///
 /// # Errors
-/// A [`Fault`]: a broken invariant or an unreadable store. `state` may then be half changed: the node must stop.
+/// A [`Fault`] if an invariant is broken or the store is unreadable. `state` may then be partly updated, so the node
+/// must stop.
 pub fn apply_batch(
     state: &mut Resident,
     base: &dyn View,
@@ -105,37 +107,38 @@ impl From<Fault> for ApplyError {
     }
 }
 
-/// What the state machine knows of a command. The compiler asks for each, but for the weight.
+/// The state machine's interface to a command. Every command type implements it.
 pub(super) trait Apply {
-    /// How much there is to do for it, in items of some rows each.
+    /// Estimates the command's work as a number of items, each of which touches a few rows.
     fn weight(&self) -> usize {
         1
     }
 
-    /// The tenant under which its idempotency answer is kept, if there is one of that name. `None` for a command about no
-    /// tenant, or about the tenant itself: it may come into being by this very command.
+    /// Returns the tenant under which the command's idempotency record is stored, if that tenant exists. Returns `None`
+    /// for commands without a tenant, and for commands on the tenant itself, which may create it.
     fn tenant(&self, state: &Resident) -> Option<TenantNo>;
 
-    /// Names the rows that it reads, so that those of an entry are fetched together. A hint, see [`prefetch`].
+    /// Lists the rows that the command will read, so that an entry's rows can be fetched together. This is only a hint;
+    /// see [`prefetch`].
     fn reads(&self, rows: &mut Rows<'_>);
 
-    /// Carries it out.
+    /// Applies the command to the state.
     ///
     /// # Errors
-    /// A rejection, or a [`Fault`], after which nothing of the entry is written.
+    /// A rejection, or a [`Fault`]. After a fault, no part of the entry is written.
     fn apply(&self, context: &mut Context<'_>) -> Verdict;
 
-    /// Applies it as a step of another command. That command may already have changed the state, so it must handle a
-    /// rejection itself instead of passing it on with `?`.
+    /// Applies this command as a step of another command. The outer command may already have changed the state, so it
+    /// must handle a rejection itself instead of passing it on with `?`.
     fn try_apply(&self, context: &mut Context<'_>) -> Result<Result<Outcome, Refusal>, Fault> {
         separate(self.apply(context))
     }
 }
 
-/// Makes [`body`] of the table of commands.
+/// Generates [`body`] from the table of commands.
 macro_rules! dispatch {
     ($($_kind:literal, $_version:literal: $area:ident($enum:ident::$variant:ident($body:ident));)*) => {
-        /// The command itself, whatever it is.
+        /// Returns the command's inner struct as an [`Apply`] trait object.
         pub(super) fn body(command: &Command) -> &dyn Apply {
             match command {
                 $(Command::$area($enum::$variant(body)) => {
@@ -149,7 +152,8 @@ macro_rules! dispatch {
 
 punctual_model::commands!(dispatch);
 
-/// How much there is to do for a command, in items of some rows each. The leader closes its entries by it.
+/// Estimates a command's work as a number of items, each of which touches a few rows. The leader uses this to limit the
+/// work in one log entry.
 #[must_use]
 pub fn weight(command: &Command) -> usize {
     body(command).weight()
@@ -198,7 +202,7 @@ fn settle(verdict: Verdict) -> Result<Outcome, Fault> {
     Ok(separate(verdict)?.unwrap_or_else(Outcome::Refused))
 }
 
-/// The buckets in which an answer may be, newest first.
+/// Returns the buckets that may contain an idempotency record, newest first.
 pub(super) fn idempotency_buckets(
     state: &Resident,
     newest: u32,
@@ -207,7 +211,7 @@ pub(super) fn idempotency_buckets(
     (oldest.max(state.cluster.idempotency_from)..=newest).rev()
 }
 
-/// When an answer in `bucket` is found no more.
+/// Returns the time at which the idempotency records in `bucket` expire.
 pub(super) fn forgotten_at(bucket: u32) -> Timestamp {
     keys::idempotency_bucket_begins(bucket.saturating_add(IDEMPOTENCY_BUCKETS))
 }

@@ -1,12 +1,11 @@
-//! Writing the audit log, and the hash chain over it.
+//! Writes the audit log and the hash chain that protects it. Each change by a user adds a record, and all records of
+//! one log entry form one link of the chain.
 //!
-//! Purpose: a record for each change by a person, and one link for all records of an entry. Callers: the commands; `api` and
-//! [`crate::verify`] check it through [`check`], `cli` checks an export with [`follow`].
 //! Invariants:
-//! 1. From feature level 2 on every record is in a link.
-//! 2. Each bucket with links has an anchor, the chain as it was before them: pruning removes whole buckets, so what is left
-//!    begins at an anchor and ends at the head.
-//! 3. The hash is over what a record says, not over its stored bytes, so an export can be checked without this program.
+//! 1. From feature level 2 on, every record belongs to a link.
+//! 2. Each bucket with links has an anchor: the state of the chain before its first link. Pruning removes whole
+//!    buckets, so the remaining chain runs from an anchor to the head.
+//! 3. The hash covers a record's fields, not its stored bytes, so an export can be verified without this program.
 
 mod check;
 
@@ -25,12 +24,13 @@ use punctual_model::history::{AuditLink, AuditRecord, ChainPoint};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, KeyRange, keys};
 
-/// Where audit records are kept.
+/// The retention class of audit records.
 pub(crate) fn class() -> RetentionClass {
     RetentionClass::for_span(Millis(limits::AUDIT_RETENTION_MS.max))
 }
 
-/// The chain after one more link: the `records` of the entry `token`. `docs/reference/history.md` promises these bytes.
+/// Extends the hash chain with the `records` of the entry at log index `token`. The hashed bytes must match the
+/// description in `docs/reference/history.md`.
 #[must_use]
 pub fn follow(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainPoint {
     let number = before.number.saturating_add(1);
@@ -58,18 +58,18 @@ pub fn follow(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainP
     }
 }
 
-/// A hash as people see it.
+/// Formats a hash as lowercase hexadecimal.
 #[must_use]
 pub fn hex(hash: &[u8; 32]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Context<'_> {
-    /// Records that the present caller changed something: one row of the audit class, and an event. `tenant` is 0 for what belongs
-    /// to no tenant; `action` is verb and noun (`schedule.pause`), `target` the object's name.
+    /// Writes an audit record and a change feed event for the current caller. `tenant` is 0 for objects without a
+    /// tenant, `action` has the form `schedule.pause`, and `target` is the object's name.
     ///
     /// # Errors
-    /// [`Fault::Invariant`] for a value over the bound.
+    /// [`Fault::Invariant`] if the record exceeds the size limit.
     pub fn audit(&mut self, tenant: TenantNo, action: &str, target: String) -> Result<(), Fault> {
         self.write_audit(tenant, self.audit_record(action.to_owned(), target))
     }
@@ -114,7 +114,7 @@ impl Context<'_> {
     }
 }
 
-/// Ties the records of the entry to the chain.
+/// Appends one link with the entry's audit records to the hash chain.
 pub(crate) fn write_link(context: &mut Context<'_>) -> Result<(), Fault> {
     if context.audited.is_empty() || !context.has(feature::AUDIT_CHAIN) {
         return Ok(());

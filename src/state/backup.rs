@@ -1,10 +1,10 @@
-//! Backups: the whole state at one entry, as files with a list of their sums.
+//! Defines backups: the whole state at one log entry, as files with a list of their checksums. [`manifest`] describes
+//! the files, [`archive`] streams them, and [`restore`] prepares them for a new cluster.
 //!
-//! Purpose: what a backup is ([`manifest`]), how it travels ([`archive`]), and how a new cluster goes on from one ([`renew`]).
-//! Callers: `api` sends backups; the binary's room `backup` receives, checks and restores them. Apply knows nothing of them.
 //! Invariants:
-//! 1. The manifest is written last, and only after every row was compared with its checksum: without one there is no backup.
-//! 2. Memory does not grow with the state.
+//! 1. The manifest is written last, after every row's checksum has been verified. A backup without a manifest is
+//!    invalid.
+//! 2. Memory use does not grow with the size of the state.
 
 pub mod archive;
 pub mod manifest;

@@ -1,9 +1,12 @@
-//! Batches: their commands, and the counting of their members.
+//! Applies the commands that create and control batches of jobs, and counts each batch's members as they start and end.
 //!
-//! Callers: [`crate::apply`], `executions` ([`admit`], [`note_start`]), `finishing` ([`note_end`]). Invariants:
-//! 1. A member costs its own row and the batch's row when it is created, and again when it ends. Other executions cost nothing.
-//! 2. A member's end only counts. Whatever follows from the counts happens in a [`step`], through the due index.
-//! 3. Creating or ending a member rewrites the batch's row, so no copy of it may be held over such a call.
+//! Invariants:
+//! 1. Creating or ending a member writes the member's row and the batch's row. Executions outside batches cause no
+//!    extra writes.
+//! 2. The end of a member only updates the counts. Any resulting work happens in a later [`step`], scheduled through
+//!    the due index.
+//! 3. Creating or ending a member rewrites the batch's row, so callers must not keep a copy of that row across such a
+//!    call.
 
 pub(crate) mod host_deadlines;
 pub(crate) mod host_runs;
@@ -32,7 +35,7 @@ use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::{Family, View, keys};
 
-/// A batch, unless it is being removed.
+/// Reads a batch. Returns `None` if it does not exist or is being removed.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -45,7 +48,7 @@ pub(crate) fn find(
     Ok(found.filter(|batch| !batch.is_at(BatchTask::Remove)))
 }
 
-/// Writes a batch, with the index entries that it calls for.
+/// Writes a batch, and updates its entries in the due index and the index of blocked batches.
 fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
     let is_blocked = batch.blocked.is_some() && context.has(feature::BLOCKED_BATCHES);
     if is_blocked != batch.blocked_since.is_some() {
@@ -62,7 +65,7 @@ fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
     context.put(Family::Live, keys::batch(batch.tenant, &batch.id), &batch)
 }
 
-/// Writes a member in place of `former`, and counts it. The caller writes the batch.
+/// Writes a member in place of `former`, and updates the batch's counts. The caller writes the batch.
 fn put_member(
     context: &mut Context<'_>,
     batch: &mut JobBatch,
@@ -77,7 +80,7 @@ fn put_member(
     context.put(Family::Live, key, member)
 }
 
-/// The batch of an execution that was added to one, and the member row of its name.
+/// Reads the batch that an execution belongs to, and the execution's member row if it exists.
 fn rows_of(
     context: &Context<'_>,
     execution: &Execution,
@@ -92,10 +95,10 @@ fn rows_of(
     Ok(Some((found, member)))
 }
 
-/// The links of a new member, or why the batch does not accept one.
+/// Checks that the batch accepts a new member. Returns the links for the new execution, or the reason for rejection.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn admit(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -128,10 +131,11 @@ pub(crate) fn admit(
     Ok(room.map(|()| links_of(member)))
 }
 
-/// Rejects an existing execution as the answer to a new member, unless it is in the batch. The batch would not wait for it.
+/// Checks that `holder`, an existing execution returned in place of a new member, is already in the batch. Otherwise
+/// the batch would not wait for it.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn check_stand_in(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -165,7 +169,7 @@ fn links_of(member: Membership) -> Box<Links> {
     })
 }
 
-/// Names the cause even while the members of a cancelled or expired batch are still running.
+/// Builds the error for a closed batch. It reports "cancelled" or "expired" even while members are still running.
 fn closed(batch: &JobBatch) -> Refusal {
     let state = match batch.outcome() {
         state @ (BatchState::Cancelled | BatchState::Expired) => state,
@@ -193,10 +197,10 @@ fn cancel(batch: &mut JobBatch, mode: CancelMode) {
     batch.blocked = None;
 }
 
-/// Counts a new execution into its batch: as a new member, as a host's turn, or in place of the member that it replays.
+/// Adds a new execution to its batch: as a new member, as a host's job, or in place of the member that it replays.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
     let Some(((mut batch, former), membership)) =
         rows_of(context, execution)?.zip(execution.membership())
@@ -219,10 +223,10 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
     store(context, batch)
 }
 
-/// Counts the end of a member. A run on every host that ends before its batch cancels the batch.
+/// Updates the batch when a member ends. If a run on every host ends before its batch, the batch is cancelled.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
     if execution.is_host_run()
         && let Some(mut batch) = find(&context.txn, execution.tenant, &execution.id)?
@@ -251,7 +255,7 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
         }
     }
     if execution.state != ExecutionState::Succeeded && context.has(feature::BATCH_REPEATS) {
-        // The follow-ups of an earlier end have not heard of this failure.
+        // Follow-ups submitted when the batch ended earlier did not see this failure, so allow them to run again.
         for (_, submitted) in &mut batch.follow_ups {
             *submitted = None;
         }
@@ -260,10 +264,10 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
     put_member(context, &mut batch, Some(&former), &member)?;
     let stops = !was_stopped && batch.is_stopped() && batch.cancel.is_none();
     if stops && context.has(feature::HOST_RUN_GUARANTEES) {
-        // From the first host again, because some have an execution that has not started.
+        // Restart from the first host, to cancel the jobs that exist but have not started.
         batch.task = Some((BatchTask::StartHosts, None));
     }
-    // Its end may have made room.
+    // The member's end may have freed the quota that blocked the batch.
     batch.blocked = None;
     store(context, batch)
 }

@@ -1,11 +1,12 @@
-//! Brakes: set by people, moved by the ends of leases.
+//! Implements circuit breakers (`brake` in the API). Users configure them, and the outcomes of attempts engage and
+//! release them.
 //!
-//! Callers: [`crate::apply`]; `lease_end` tells every end, `limits` every grant; `gates` and the leader's admission ask [`take`].
 //! Invariants:
-//! 1. Only successes, failures that may be retried and time-outs of attempts count. A lost lease speaks of the worker, a failure
-//!    for good of the execution.
-//! 2. While everything succeeds, a released brake is not written.
-//! 3. No execution is spared more than [`SPARED`] times, so work that is broken itself still comes to an end.
+//! 1. Only successes, retryable failures and attempt timeouts count. A lost lease indicates a worker problem, and a
+//!    permanent failure a problem with that one execution.
+//! 2. A released circuit breaker is not written while all attempts succeed.
+//! 3. At most [`SPARED`] failures of an execution are exempt from its attempt limit, so a job that is itself broken
+//!    still ends.
 
 use std::collections::BTreeMap;
 
@@ -93,8 +94,9 @@ fn owner(state: &Resident, scope: &BrakeScope) -> Option<TenantNo> {
     }
 }
 
-/// Takes one grant from a brake whose rate is spent up to `spent_ns` at least, behind `under_way` others. Answers how far it
-/// is spent then, or when to ask again; `None`: it is released.
+/// Tries to take one grant from a circuit breaker's rate limit, after `under_way` pending grants. `spent_ns` is a
+/// minimum for the limiter's theoretical arrival time. Returns the new arrival time, or when to retry, or `None` if the
+/// breaker is released.
 #[must_use]
 pub fn take(
     brake: &Brake,
@@ -117,7 +119,7 @@ fn spend_one(brake: &mut Brake, now: Timestamp) {
     }
 }
 
-/// Counts a grant, which the gates have let through.
+/// Charges a permitted grant to the rate limit of each active circuit breaker that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     for gate in Gate::BRAKES {
         let brake = gate.brake(context.state, Subject::of(execution));
@@ -128,10 +130,11 @@ pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     }
 }
 
-/// Tells the brakes over a leased execution how its lease ends. Answers whether that is a failure that spends no attempt.
+/// Reports the end of a lease to the circuit breakers that cover the execution. Returns `true` for a failure during an
+/// outage, which does not use up an attempt.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn note(
     context: &mut Context<'_>,
     execution: &Execution,
@@ -166,12 +169,12 @@ pub(super) fn note(
             context.put_brake(brake);
         }
     }
-    // Who allows one attempt has said that the work must not be repeated.
+    // With `max_attempts` of 1, the user has asked that the job is never repeated.
     let may_repeat = execution.template.retry.max_attempts > 1;
     Ok(has_failed && is_outage && may_repeat && u64::from(execution.spared) < SPARED.max)
 }
 
-/// Moves a brake by the outcome of one attempt.
+/// Updates a circuit breaker's state with the outcome of one attempt.
 fn judge(brake: &mut Brake, has_failed: bool, now: Timestamp) {
     let window = brake.spec.window.clamp(1, u64::BITS);
     brake.failures =
@@ -200,7 +203,7 @@ fn judge(brake: &mut Brake, has_failed: bool, now: Timestamp) {
     });
 }
 
-/// The first probe comes one period from now.
+/// Engages the circuit breaker. The first trial job is allowed one probe interval from now.
 fn engage(brake: &mut Brake, now: Timestamp) {
     brake.slowed = Some(Slowed {
         since: now,

@@ -1,7 +1,9 @@
-//! Requests to cancel an execution.
+//! Applies requests to cancel an execution.
 //!
-//! Callers: [`crate::apply`]. Invariants: log order decides between a request and a worker's
-//! word; a request that is on record is not made again; a final execution stays as it is.
+//! Invariants:
+//! 1. Log order decides a race between a cancellation and a worker's report.
+//! 2. A cancellation request is recorded only once.
+//! 3. A finished execution does not change.
 
 use crate::apply::{Apply, Verdict};
 use crate::batches::host_runs;
@@ -20,7 +22,8 @@ use punctual_model::execution::{
 };
 use punctual_store::{Family, keys, value};
 
-/// Cancels what is not leased; asks the worker of what is, or ends the lease (`mode: now`).
+/// Cancels an unleased execution immediately. For a leased one, asks the worker to stop, or ends the lease with
+/// `mode: now`.
 impl Apply for CancelExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -51,7 +54,7 @@ impl Apply for CancelExecution {
 /// Cancels an open execution, or asks its worker to stop.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn stop(
     context: &mut Context<'_>,
     mut execution: Execution,
@@ -85,7 +88,7 @@ fn answer_final(context: &Context<'_>, tenant: TenantNo, command: &CancelExecuti
     Ok(Outcome::Cancelled(did))
 }
 
-/// Puts the request on record, once.
+/// Records the cancellation request on the execution, unless it already has one.
 fn record(context: &Context<'_>, execution: &mut Execution) {
     execution.revision = context.revision();
     execution.cancel.get_or_insert_with(|| CancelRequest {
@@ -95,10 +98,10 @@ fn record(context: &Context<'_>, execution: &mut Execution) {
     });
 }
 
-/// Cancels an execution that has no lease, by the present caller's word.
+/// Cancels an unleased execution on behalf of the current caller.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn withdraw(
     context: &mut Context<'_>,
     mut execution: Execution,
@@ -109,10 +112,10 @@ pub(super) fn withdraw(
     Ok(CancelDid::Cancelled)
 }
 
-/// Tells the worker of a leased execution that it is to stop. The request is on record.
+/// Marks the lease so that its worker is asked to stop. The execution must already contain the cancellation request.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn ask(context: &mut Context<'_>, execution: &Execution) -> Result<CancelDid, Fault> {
     let place = (execution.id.clone(), execution.tenant);
     if let Some(lease) = context.state.lease_mut(&place) {

@@ -1,11 +1,14 @@
-//! Schedules that run after other schedules: what a parent's runs report to the joins of its followers.
+//! Runs schedules (followers) after other schedules (parents). For each scheduled time, a follower has a *join*: a row
+//! that tracks its parents' runs. This module reports the parents' starts, ends and skips to those joins.
 //!
 //! Invariants:
 //! 1. A schedule without followers costs one lookup in memory.
-//! 2. A report only writes the join and makes it due. A [`step`] decides, so a chain of any length advances link by link.
-//! 3. Only a parent's first run or skip of a nominal time opens a join, and a join is deleted when its schedule runs. So no
-//!    replay runs a schedule twice.
-//! 4. A parent with a window only wakes the joins near its time. They look its runs up in [`recorded`].
+//! 2. A report only writes the join and makes it due. A later [`step`] decides, so a chain of any length advances one
+//!    link at a time.
+//! 3. Only a parent's first run or skip of a scheduled time creates a join, and a join is deleted when its schedule
+//!    runs. So no replay runs a schedule twice.
+//! 4. A parent with a time window only wakes the joins near its scheduled time. They look its runs up in
+//!    [`run_lookup`].
 
 mod decide;
 pub(crate) mod edits;
@@ -29,19 +32,19 @@ use punctual_model::chain::{ChainRun, Join, ParentState};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipReason, SkipRecord};
 
-/// How long a join waits for a parent to start, and how long a skipped one waits for a parent to be revived.
+/// How long a join waits for a parent to start, and how long a skipped join is kept in case a parent runs after all.
 const WAIT: Millis = Millis(CHAIN_WAIT_MS.max);
 
-/// For which followers a report opens a join that does not exist.
+/// Selects the followers for which a parent's report creates a join if none exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Opens {
     All,
-    /// Those that take their nominal times from this parent.
+    /// Only followers that list this parent first, and so take their scheduled times from it.
     IfFirstParent,
     None,
 }
 
-/// The schedule of a run, if others follow it.
+/// Returns the execution's schedule if that schedule has followers.
 fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e ScheduleId> {
     let all = &context.state.followers;
     let id = &execution.run_of().filter(|_| !all.is_empty())?.schedule;
@@ -49,13 +52,14 @@ fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e S
         .then_some(id)
 }
 
-/// The links of a replay. A manually triggered run has no nominal time, so its replay must name it to continue the chain.
+/// Builds the links for a replay of `original`. A manually triggered run has no scheduled time, so its replay must
+/// refer to the triggered execution to continue the chain.
 pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Option<Box<Links>> {
     let mut links = original.links.clone();
     if let Some(links) = &mut links {
         links.held_until = None;
     }
-    // A claim looks for the `after` of a replay's original only if the replay has links, so other replays cost no reads.
+    // A claim reads the original's dependencies only if the replay has links, so other replays cost no extra reads.
     if original.cause == Cause::Dependency && context.has(feature::GROUPS) {
         links.get_or_insert_default();
     }
@@ -70,7 +74,7 @@ pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Op
 /// Reports a new execution to the followers of its schedule.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
     let Some(parent) = followed(context, execution) else {
         return Ok(());
@@ -91,7 +95,7 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
 /// Reports the end of an execution to the followers of its schedule.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
     let Some(parent) = followed(context, execution) else {
         return Ok(());
@@ -105,16 +109,16 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
     )
 }
 
-/// Reports skipped nominal times to the followers of a schedule.
+/// Reports skipped scheduled times to the followers of a schedule.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn note_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
     record: &SkipRecord,
 ) -> Result<(), Fault> {
-    // These can name the same instant as a run.
+    // Skips with these reasons can have the same scheduled time as a real run, so they are not reported.
     if matches!(record.reason, SkipReason::DstGap | SkipReason::Superseded)
         && record.parent.is_none()
     {
@@ -123,10 +127,10 @@ pub(crate) fn note_skip(
     report_skip(context, schedule, record)
 }
 
-/// [`note_skip`] for times that certainly have no run, whatever the reason of the record.
+/// Like [`note_skip`], but for times that are known to have no run, so every skip reason is reported.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn report_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -147,7 +151,7 @@ pub(crate) fn report_skip(
     )
 }
 
-/// Whether `new` replaces what a join knows of a parent.
+/// Whether the reported parent state `new` replaces the state `known` that the join has stored.
 fn replaces(new: &ParentState, known: &ParentState) -> bool {
     use ParentState::{Ended, Running};
     match (new, known) {
@@ -209,12 +213,13 @@ fn tell(
             return joins::wake(context, tenant, &schedule.id, &near);
         }
         if has_lookups && position == 0 && (from..to).contains(&status.cursor) {
-            // The range began before the schedule got its parents. Without the calendar, its part cannot be counted.
+            // The skipped range began before the schedule got its parents. Keep only the later part, whose times cannot
+            // be counted without evaluating the rule.
             news.run = ChainRun::At(status.cursor.plus(Millis(1)));
             news.state = ParentState::Skipped(to, 0);
         }
     }
-    // Times from before the schedule got its parents are not its own: a former rule may have run them.
+    // Ignore times from before the schedule got its parents, because an earlier rule may already have run them.
     let is_own_time = news.run.nominal_at().is_none_or(|at| at > status.cursor);
     let opens = is_own_time
         && (news.opens == Opens::All || (news.opens == Opens::IfFirstParent && position == 0));
@@ -230,7 +235,8 @@ fn tell(
     if has_lookups && position == 0 {
         let is_awaited = |(id, state): &(_, _)| id == news.parent && *state == ParentState::Awaited;
         if !opens && !join.is_inherited && join.parents.iter().any(is_awaited) {
-            // Another parent opened the join, perhaps for a time that is decided. A replay must not complete it.
+            // Another parent created the join, perhaps for a time that is already decided. A replay must not complete
+            // the join.
             return Ok(());
         }
         join.is_inherited |= opens;
@@ -239,7 +245,7 @@ fn tell(
                 join.deferred_skip = Some(news.state);
                 return joins::store(context, join, context.now);
             }
-            // The rule has reached the time after all, and its run replaces the backfill's.
+            // The parent's rule has now fired for this time, so the regular run replaces the backfill.
             (join.backfill, join.skipped_at) = (None, None);
         }
     }

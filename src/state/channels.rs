@@ -1,7 +1,8 @@
-//! Channels: their definitions, the settings of tenants and queues that name them, and whether they deliver.
+//! Stores notification channels and the subscriptions of tenants and queues, and tracks whether each channel's
+//! deliveries succeed.
 //!
-//! Callers: [`crate::apply`]; `lease_end` reports every attempt. `notices::channels` creates the notifications.
-//! Invariant: a channel counts as failing from a failed attempt, or a dropped notification, until its next delivery.
+//! Invariant: after a failed attempt or a dropped notification, a channel counts as failing until its next successful
+//! delivery.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +118,7 @@ impl Apply for PutSubscription {
     }
 }
 
-/// Records the end of an attempt in its channel, if the execution delivers to one.
+/// Updates a channel's delivery status after an attempt, if the execution delivers a notification to a channel.
 pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end: &End) {
     if execution.template.kind.as_str() != KIND {
         return;
@@ -137,7 +138,7 @@ pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end
             let error = notices::attempt_error(end.outcome, &end.error);
             note_failure(context, &key, error);
         }
-        // The other ends are about the worker, not about the channel.
+        // Other outcomes reflect the state of the worker, not of the channel.
         _ => {}
     }
 }

@@ -1,6 +1,7 @@
-//! What a command checks before it changes anything.
+//! Checks preconditions that several commands share, such as revisions and queue access. It also maintains the schedule
+//! counts.
 //!
-//! Callers: the command modules beside it. Invariants: a check changes nothing; a refusal names what broke.
+//! Invariants: a check changes nothing, and a rejection names the condition that failed.
 
 use crate::context::{Context, QUEUES_MAX, shift};
 use crate::gates::{Gate, Subject};
@@ -10,10 +11,10 @@ use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, TenantNo};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Quota, Refusal};
 
-/// Compares what a write demands with the object's present revision (`None`: it does not exist).
+/// Checks a write's precondition against the object's current revision, which is `None` if the object does not exist.
 ///
 /// # Errors
-/// [`Refusal::AlreadyExists`] or [`Refusal::RevisionMismatch`] (with none for an absent object).
+/// [`Refusal::AlreadyExists`], or [`Refusal::RevisionMismatch`], which has the default revision for a missing object.
 pub(super) fn expect(wanted: Expect, current: Option<Revision>) -> Result<(), Refusal> {
     match (wanted, current) {
         (Expect::Any, _) | (Expect::Absent, None) | (Expect::Present, Some(_)) => Ok(()),
@@ -26,10 +27,11 @@ pub(super) fn expect(wanted: Expect, current: Option<Revision>) -> Result<(), Re
 }
 
 impl Context<'_> {
-    /// Whether `tenant` may put work into `queue`, which exists or may still be created.
+    /// Checks that `tenant` may submit work to `queue`, or may create the queue if it does not exist.
     ///
     /// # Errors
-    /// [`Refusal::QueueNotAllowed`]; [`Refusal::QuotaExceeded`] when the cluster, or the tenant, has as many queues as it may.
+    /// [`Refusal::QueueNotAllowed`], or [`Refusal::QuotaExceeded`] if the cluster or the tenant has reached its queue
+    /// limit.
     pub fn queue_admits(&self, queue: &QueueId, tenant: TenantNo) -> Result<(), Refusal> {
         let Some(no) = self.queue(queue) else {
             let current = self.state.queues.len() as u64;
@@ -53,7 +55,7 @@ impl Context<'_> {
         }
     }
 
-    /// Whether the queue's `allowed_tenants` holds `tenant` (or says nothing).
+    /// Whether the queue's `allowed_tenants` is unset or includes `tenant`.
     #[must_use]
     pub fn tenant_may_use(&self, queue: QueueNo, tenant: TenantNo) -> bool {
         let subject = Subject {
@@ -65,7 +67,7 @@ impl Context<'_> {
         hold.is_none()
     }
 
-    /// Counts a schedule into its tenant and queue, or out of them (`by` is 1 or −1).
+    /// Adds `by` (1 or −1) to the schedule counts of a tenant and a queue.
     ///
     /// # Errors
     /// [`Fault::Invariant`] when a count would fall below zero.

@@ -1,11 +1,10 @@
-//! What apply works with while one entry is applied.
+//! Defines [`Context`], through which commands read and change the state while one log entry is applied. It covers
+//! stored rows, the in-memory state, the due index, ready queues and effects.
 //!
-//! Purpose: the primitives that every command is made of: typed rows (`rows`), what memory holds (`memory`), the due index
-//! (`due_index`), lines (`lines`), effects. Callers: the command modules beside it, only.
 //! Invariants:
-//! 1. Whatever changes memory ([`Resident`]) is written to the store by [`Context::finish`], once an entry.
-//! 2. A command validates before it changes anything, so that a refusal changes nothing.
-//! 3. Nothing here reads a clock or draws a number: time is [`Context::now`], identity is the log position.
+//! 1. [`Context::finish`] writes every change of the [`MemoryState`] to the store, once per entry.
+//! 2. A command validates before it changes anything, so that a rejection changes nothing.
+//! 3. Nothing here uses a clock or randomness. Time is [`Context::now`], and ids derive from the log position.
 
 mod due_index;
 mod lines;
@@ -34,40 +33,40 @@ use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, WriteBatch, keys};
 
-/// Who wants the present command.
+/// Identifies the sender and request of the current command.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     pub actor: Actor,
     pub reason: Option<String>,
-    /// For which request.
     pub request_id: Option<String>,
-    /// When it arrived, for workers' calls; at most [`Context::now`].
+    /// When a worker's request arrived. Never later than [`Context::now`].
     pub received_at: Timestamp,
 }
 
 pub struct Context<'a> {
     pub state: &'a mut Resident,
-    /// The overlay.
+    /// The entry's pending writes, layered over the store.
     pub txn: Txn<'a>,
     /// Replicated time of this entry.
     pub now: Timestamp,
-    /// The term whose leader decided this entry.
+    /// The term of the leader that proposed this entry.
     pub term: u64,
-    /// Log index plus index base: token and incarnation of what this entry makes.
+    /// The Raft log index plus the index base. Fencing tokens and incarnations created by this entry have this value.
     pub token: u64,
-    /// The present command's caller.
+    /// The sender of the current command.
     pub caller: Caller,
-    /// The operation whose step is being carried out.
+    /// The bulk operation whose step is being applied.
     pub operation: Option<OperationId>,
-    /// For the leader.
+    /// Hints for the leader, such as timers to set.
     pub effects: Vec<Effect>,
-    /// Executions that this entry has granted, in any tenant: their leases have one token.
+    /// The executions that this entry has leased, in any tenant. Their leases all have the same fencing token.
     pub granted: BTreeSet<ExecutionId>,
-    /// For the change feed; empty while that is off.
+    /// The entry's change feed events. Empty while the feed is disabled.
     pub(crate) events: Vec<FeedEvent>,
-    /// For the audit chain: owner and slot of each record.
+    /// The entry's audit records, each with its tenant and slot, to be added to the hash chain.
     pub(crate) audited: Vec<((TenantNo, u32), AuditRecord)>,
-    /// Where this entry found final executions, the latest first: a hint for the next.
+    /// History buckets in which this entry found finished executions, most recent first. The next lookup tries them
+    /// first.
     found_in: RefCell<Vec<crate::history::Place>>,
     position: Position,
     place: u32,
@@ -76,7 +75,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// For `batch`, the entry at `position`.
+    /// Creates the context for applying `batch`, the log entry at `position`.
     pub fn new(state: &'a mut Resident, txn: Txn<'a>, position: Position, batch: &Batch) -> Self {
         let now = state.applied.now.max(batch.proposed_at);
         let token = position.index.saturating_add(state.cluster.index_base);
@@ -100,7 +99,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Turns to the next command, the one at `place` of the batch.
+    /// Starts the command at index `place` in the batch.
     pub fn begin(&mut self, place: u32, envelope: &Envelope) {
         self.place = place;
         self.caller = Caller {
@@ -111,7 +110,7 @@ impl<'a> Context<'a> {
         };
     }
 
-    /// The revision of what the present command changes.
+    /// The revision given to objects that the current command changes.
     #[must_use]
     pub const fn revision(&self) -> Revision {
         Revision::new(self.token, self.place)
@@ -123,23 +122,24 @@ impl<'a> Context<'a> {
         self.state.cluster.has(feature)
     }
 
-    /// A number that no other object of this entry has.
+    /// Returns a sequence number that is unique within this log entry.
     pub fn next_slot(&mut self) -> u32 {
         let slot = self.slot;
         self.slot = self.slot.saturating_add(1);
         slot
     }
 
-    /// A new execution id.
+    /// Generates a new execution id.
     pub fn mint(&mut self, tenant: TenantNo) -> ExecutionId {
         let slot = self.next_slot();
         ExecutionId::mint(self.token, slot, tenant)
     }
 
-    /// Writes what memory changed and the applied position. Answers the batch for the store and the effects.
+    /// Writes the changed in-memory rows and the applied position. Returns the store's write batch and the leader's
+    /// effects.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn finish(mut self) -> Result<(WriteBatch, Vec<Effect>), Fault> {
         let row = AppliedRow {
             position: Some(self.position),

@@ -1,11 +1,11 @@
-//! The control plane: plans (`plans`), their steps and the end of holds (`resources`), and the guard of managed objects.
-//! Schedules that run elsewhere: `providers`, `foreign`, `reports`.
+//! Applies the control plane's commands: storing and executing plans, deleting resources after their hold period, and
+//! managing schedules at external providers. It also protects managed objects from direct edits.
 //!
-//! Callers: [`crate::apply`], [`crate::operations`]; `api` and `leader` read through [`Registry`]. Invariants:
-//! 1. The definition of a managed object changes only by a step of a plan, or by force, which leaves a mark of drift.
-//! 2. Each step checks for itself all that gates it: hash, evaluation, approvals, and the base of each change.
-//!
-//! Tests: `reference::control`, and `api::tests::{plans, providers}`.
+//! Invariants:
+//! 1. A managed object's definition changes only through a plan step, or through a forced write, which is recorded as
+//!    drift.
+//! 2. Each step checks all its own preconditions: the plan's hash, the policy evaluation, the approvals, and each
+//!    change's base revision.
 
 mod deleted;
 mod foreign;
@@ -78,7 +78,7 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<ResourceName> {
     }
 }
 
-/// Carries out a command, unless what it edits is managed.
+/// Applies a command, or rejects it if the object that it edits is managed by a manifest.
 pub(super) fn guarded(
     context: &mut Context<'_>,
     edited: Option<ResourceName>,
@@ -92,7 +92,7 @@ pub(super) fn guarded(
     command.apply(context)
 }
 
-/// By the present caller, now.
+/// Records the current caller, time and reason.
 fn signed(context: &Context<'_>) -> Signed {
     Signed {
         by: context.caller.actor.as_str().to_owned(),

@@ -1,10 +1,9 @@
-//! Dead letters that failed alike, counted while they are made.
+//! Groups dead letters by error, and counts each group as dead letters are created and deleted. A summary such as "412
+//! of these since 02:10" then needs no scan of the dead letters.
 //!
-//! Purpose: "412 of these, since 02:10" is one read, however many dead letters there are. Callers: [`crate::finishing`] counts,
-//! the deletion of a final execution counts back; `reader::lists` adds buckets up.
 //! Invariants:
-//! 1. A dead letter is counted in the bucket of its own history row, so the count leaves with it when its time is over.
-//! 2. At most [`GROUPS_MAX`] groups a tenant and bucket; what finds no room is counted together ([`OTHERS`]).
+//! 1. A dead letter is counted in the bucket of its own history row, so the count and the row expire together.
+//! 2. Each tenant has at most [`GROUPS_MAX`] groups per bucket. Further errors are counted in [`OVERFLOW_GROUP`].
 
 mod alike;
 
@@ -20,17 +19,17 @@ use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::history::DeadGroup;
 use punctual_store::{Family, keys};
 
-/// Groups of one tenant in one bucket of history.
+/// Maximum number of groups for one tenant in one history bucket.
 pub(crate) const GROUPS_MAX: u32 = 1_000;
-/// The group of those that found no room for one of their own.
+/// The group for all dead letters whose own group would exceed [`GROUPS_MAX`].
 pub(crate) const OTHERS: u64 = 0;
-/// Dead letters that are no further apart belong to one run of them.
+/// Maximum time between two dead letters that count as the same burst of failures.
 const QUIET: Millis = Millis::hours(1);
 
-/// Counts a dead letter that is about to become history, and notes its group in it.
+/// Adds a new dead letter to its group's count, and records the group in `done`.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn enter(
     context: &mut Context<'_>,
     done: &mut FinalExecution,
@@ -83,10 +82,10 @@ fn add(row: &mut DeadGroup, done: &FinalExecution) {
     row.kind = Some(done.execution.template.kind.clone());
 }
 
-/// Counts a dead letter back that is being deleted.
+/// Subtracts a deleted dead letter from its group's count.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn leave(
     context: &mut Context<'_>,
     done: &FinalExecution,
@@ -144,11 +143,12 @@ fn write(
     context.put(Family::History, key(place, tenant, group), row)
 }
 
-/// Adds a later bucket's row of a group to the sum of those before it. A run that goes on over the edge of a bucket is one.
+/// Adds a group's row from a later bucket to `sum`. A burst of failures that crosses a bucket boundary counts as one
+/// burst.
 pub(super) fn join(sum: &mut DeadGroup, later: DeadGroup) {
     let goes_on = later.run_from.since(sum.last_at) <= QUIET && sum.count > 0;
     let (run_from, run_count) = match goes_on {
-        // Buckets of different classes overlap.
+        // Buckets of different retention classes overlap in time.
         true => (
             sum.run_from.min(later.run_from),
             sum.run_count.saturating_add(later.run_count),

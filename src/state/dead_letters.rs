@@ -1,7 +1,7 @@
-//! A queue's dead letter limit, and the commands with which the leader maintains dead letters.
+//! Applies the commands that set a queue's dead letter limit, and with which the leader trims and groups dead letters.
 //!
-//! Callers: [`crate::apply`]. The leader finds the dead letters through `reader::lists`; apply checks each one again, so a
-//! repeated or outdated command removes nothing that it should not.
+//! The leader selects the dead letters, and the state machine checks each one again. So a repeated or outdated command
+//! removes nothing by mistake.
 
 use crate::admin::written;
 use crate::apply::{Apply, NO_TENANT, Verdict};
@@ -18,7 +18,8 @@ use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
-/// Leaves the queue's revision as it is: the limit is not part of its definition.
+/// Sets a queue's dead letter limit. The queue's revision does not change, because the limit is not part of its
+/// definition.
 impl Apply for PutDeadLetterLimit {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None

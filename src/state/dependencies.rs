@@ -1,11 +1,12 @@
-//! Executions that run after others.
+//! Tracks executions that wait for other executions to end, and releases them when those dependencies have ended.
 //!
-//! Callers: `executions` ([`look_up`] before anything changes, [`link`] at creation), `finishing` ([`tell`]). Invariants:
-//! 1. One that waits has no due entry and no place in a line. Each open execution that it waits for names it in `dependents`, so
-//!    an end without dependents reads nothing.
-//! 2. The entry that ends the last of the others makes it due.
-//! 3. No end ends another execution in the same command: one that can never run gets a due entry for now. So a chain of any
-//!    length falls link by link, and one end rewrites at most [`limits::DEPENDENTS`] rows.
+//! Invariants:
+//! 1. An execution that waits for dependencies is in neither the due index nor a ready queue. Each open dependency
+//!    lists it in `dependents`, so ending an execution without dependents reads nothing.
+//! 2. The log entry that ends the last dependency makes the dependent due.
+//! 3. Ending an execution never ends a dependent in the same command. A dependent that can never run gets an immediate
+//!    due entry instead. So a failure spreads one link at a time, and one end rewrites at most [`limits::DEPENDENTS`]
+//!    rows.
 
 use crate::context::Context;
 use crate::finishing::{self, Final};
@@ -18,10 +19,10 @@ use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason};
 use punctual_store::{Family, keys};
 
-/// Replays of replays that are followed to find the latest.
+/// Maximum number of successive replays followed to find an execution's latest replay.
 const REPLAYS_FOLLOWED: usize = 10;
 
-/// What a new execution begins with, or why there can be none.
+/// The initial dependency state for a new execution, or the reason to reject the execution.
 type LookedUp = Result<Result<Option<Box<Awaited>>, Refusal>, Fault>;
 
 fn open(
@@ -32,10 +33,10 @@ fn open(
     context.get(Family::Live, &keys::execution(tenant, id))
 }
 
-/// Finds how far the executions of `after` are, and whether each has room for one more dependent.
+/// Reads the state of each dependency in `after`, and checks that each open one can take another dependent.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&After>) -> LookedUp {
     let Some(after) = after else {
         return Ok(Ok(None));
@@ -58,11 +59,11 @@ pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&Af
     Ok(Ok(Some(Box::new(awaited))))
 }
 
-/// As [`look_up`], for the replay of a dead letter. One that never ran for the sake of others waits again for those that had
-/// not succeeded, or for their latest replays: a replay must not undo the order.
+/// Like [`look_up`], for the replay of a dead letter. If the original never ran because of its dependencies, the replay
+/// waits for the unmet ones, or for their latest replays. This preserves the order.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp {
     let Some(former) = dead
         .awaited
@@ -79,7 +80,7 @@ pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp
         .collect();
     for id in &mut executions {
         for _ in 0..REPLAYS_FOLLOWED {
-            // What is not in history takes longest to look for there.
+            // Check the open executions first, because a history lookup is slowest when it finds nothing.
             if open(context, dead.tenant, id)?.is_some() {
                 break;
             }
@@ -114,8 +115,8 @@ fn waiting(context: &Context<'_>, first: &Execution) -> Result<Vec<Execution>, F
     Ok(found)
 }
 
-/// Drops from a full list those that have stopped waiting. They do not leave by themselves: that would be a write for each
-/// execution that they waited for.
+/// If the list of dependents is full, removes those that no longer wait. Removing a dependent as soon as it stops
+/// waiting would cost one write for each of its dependencies.
 fn make_room(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> {
     if first.dependents.len() >= limits::DEPENDENTS.longest() {
         first.dependents = waiting(context, first)?
@@ -126,10 +127,10 @@ fn make_room(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> 
     Ok(())
 }
 
-/// Enters a new execution at those that it waits for.
+/// Adds a new execution to the `dependents` of each execution that it waits for.
 ///
 /// # Errors
-/// Any [`Fault`]; [`Fault::Invariant`] when one has ended since [`look_up`].
+/// Any [`Fault`]; [`Fault::Invariant`] if a dependency has ended since [`look_up`].
 pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fault> {
     let awaited = new.awaited.iter().filter(|a| a.verdict() == Verdict::Waits);
     for id in awaited.flat_map(|awaited| &awaited.open) {
@@ -144,10 +145,10 @@ pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fau
     Ok(())
 }
 
-/// Tells those that wait for an execution of its end.
+/// Records the end of an execution in each dependent that waits for it.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), Fault> {
     for mut next in waiting(context, ended)? {
         if let Some(awaited) = &mut next.awaited {
@@ -155,7 +156,7 @@ pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), F
         }
         next.retime(&context.state.cluster.corrections);
         if next.verdict() == Verdict::Met {
-            // Lateness and `timeouts.start` count from when it could run.
+            // Lateness and `timeouts.start` count from the time at which the dependencies were met.
             next.due_at = next.due_at.max(context.now);
         }
         finishing::take_out(context, &mut next)?;
@@ -165,7 +166,7 @@ pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), F
     Ok(())
 }
 
-/// How an execution ends that can never run; `None`: it still can.
+/// Returns the final state for an execution whose dependencies can never be met, or `None` if it can still run.
 pub(super) fn unmet(execution: &Execution) -> Option<Final> {
     let awaited = execution.awaited.as_ref()?;
     let state = match awaited.after.otherwise {

@@ -1,9 +1,9 @@
-//! Plans from manifests, and the rules that judge them.
+//! Contains the control plane's decisions about desired state, as pure functions. [`plan`] computes changes from
+//! manifests, [`plan_hash`] hashes them, [`rules`] evaluates policies, and [`plan_status`] decides whether a plan may
+//! proceed. [`steps`] and [`drift`] reconcile jobs at external providers.
 //!
-//! Purpose: what the control plane decides, as functions of their arguments: [`plan`] finds the changes, [`freeze`] gives them their
-//! hash, [`rules`] evaluates policies, [`gate`] says whether a plan may go on, [`steps`] and [`drift`] what happens at providers.
-//! Callers: `control`, `state::control`.
-//! Invariants: no clock, no zone data, no storage. Definitions are JSON here, so a new kind or provider needs no new planner.
+//! Invariant: nothing here uses a clock, time zone data or storage. Definitions are plain JSON, so a new resource kind
+//! or provider needs no new planner.
 
 pub mod document;
 pub mod drift;

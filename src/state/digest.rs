@@ -1,13 +1,12 @@
-//! Digests of the state at places in the log that all nodes choose alike.
+//! Hashes the stored state at log positions that all nodes agree on, so that nodes can detect diverging states. Raft
+//! itself only compares logs. The weekly digest reads every row, so it also finds corruption in rarely read files.
 //!
-//! Purpose: Raft compares logs, and nothing else would notice a node whose state went another way. The rows are read from the
-//! store, so the weekly digest also finds damage in tables that nobody asks for.
-//! Callers: [`crate::replica`] marks the places; `node` does the reading, step by step; `raft` compares.
 //! Invariants:
-//! 1. A place is the first entry of a span of replicated time, so it follows from the log alone.
-//! 2. Equal states have equal digests, whatever lies below watermarks and in whichever format a row was written.
-//! 3. What a scope hashes, and how, never changes: nodes of two versions compare it.
-//! 4. At most one image a scope is held. Apply never waits for the reading.
+//! 1. A digest is taken at the first entry of each interval of log time, so its position depends only on the log.
+//! 2. Equal states have equal digests, regardless of rows below watermarks and of the format in which a row was
+//!    written.
+//! 3. The rows and hash function of a scope never change, because nodes of different versions compare digests.
+//! 4. Each scope holds at most one store snapshot. Applying entries never waits for hashing.
 
 pub mod compare;
 mod rows;
@@ -27,12 +26,12 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_store::{Family, StateStore};
 use rows::Rows;
 
-/// Digests kept of each scope: a node that is a little behind still finds one to compare with.
+/// Number of digests kept for each scope, so that a slightly lagging node still finds one to compare with.
 const KEPT: usize = 3;
-/// Spans are counted from a Sunday at 03:37:23 UTC, when few jobs are due.
+/// Digest intervals are aligned to a Sunday at 03:37:23 UTC, when few jobs are due.
 const FIRST_SPAN: Timestamp = Timestamp::from_millis(272_243_000);
 
-/// What a digest covers.
+/// The set of rows that a digest covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Scope {
     /// Settings, limits and all counts; once a minute.
@@ -44,9 +43,9 @@ pub enum Scope {
 /// The hash of a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// The last entry in that state.
+    /// Log index of the last entry applied to the hashed state.
     pub index: u64,
-    /// Which of its rows.
+    /// The set of rows that was hashed.
     pub scope: Scope,
     /// XXH3, chained over keys and values in their order.
     pub sum: u64,
@@ -58,7 +57,7 @@ struct OfScope {
     done: VecDeque<Digest>,
 }
 
-/// Those of one replica, done and under way.
+/// One replica's completed digests, and those still being computed.
 pub struct Digests {
     spans: [(Scope, Millis); 2],
     scopes: Mutex<BTreeMap<Scope, OfScope>>,
@@ -71,7 +70,7 @@ impl Default for Digests {
 }
 
 impl Digests {
-    /// With other spans, for a simulation whose runs last seconds.
+    /// Uses custom intervals, for simulations that last only seconds.
     #[must_use]
     pub fn every(meta: Millis, whole: Millis) -> Self {
         Self {
@@ -80,7 +79,8 @@ impl Digests {
         }
     }
 
-    /// After an entry that moved time on from `before`, while nothing else writes to `store`.
+    /// Starts a digest for each scope whose interval has changed since log time `before`. Call it after an entry, while
+    /// nothing else writes to `store`.
     pub(crate) fn mark(&self, before: Timestamp, state: &Resident, store: &dyn StateStore) {
         for (scope, span) in self.spans {
             let number = |at: Timestamp| at.since(FIRST_SPAN).0.checked_div(span.0);
@@ -111,21 +111,22 @@ impl Digests {
         }
     }
 
-    /// A snapshot has replaced the state that they were of.
+    /// Discards all digests, after a Raft snapshot has replaced the state.
     pub(crate) fn forget(&self) {
         self.scopes.lock().clear();
     }
 
-    /// Whether an image is held. No files may be discarded meanwhile: they would go from the image too.
+    /// Whether a digest is reading a store snapshot. Expired files must not be deleted meanwhile, because they would
+    /// vanish from the snapshot too.
     #[must_use]
     pub fn is_reading(&self) -> bool {
         self.scopes.lock().values().any(|of| of.reading.is_some())
     }
 
-    /// Reads about `bytes` more for each digest under way. Blocks on the disk.
+    /// Hashes about `bytes` more bytes for each digest in progress. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading; that digest is given up.
+    /// Any [`Fault`] from reading the store. The affected digest is abandoned.
     pub fn step(&self, bytes: usize) -> Result<(), Fault> {
         for (scope, _) in self.spans {
             let reading = self
@@ -157,7 +158,7 @@ impl Digests {
         Ok(())
     }
 
-    /// The latest ones of each scope, newest first.
+    /// Returns the latest completed digests of each scope, newest first.
     #[must_use]
     pub fn done(&self) -> Vec<Digest> {
         self.scopes

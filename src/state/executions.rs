@@ -1,12 +1,12 @@
-//! Executions outside a lease: creating, replaying, deleting, and moving those whose time has come or was changed.
+//! Handles unleased executions: it creates, replays, reschedules and deletes them, and makes them ready when they are
+//! due.
 //!
-//! Callers: [`crate::apply`]; `firing` creates through [`create`]. Invariants:
-//! 1. Write budget of [`create`]: the execution's row and its place in a line or in the due index;
-//!    one row more for a chosen id, a unique key, a payload over [`INLINE_PAYLOAD_MAX`], a start
-//!    deadline.
-//! 2. An open execution that is not leased has exactly one next event: a due entry, or a place in a
-//!    line. One that is buffered waits for the end of another, with its start deadline as due entry.
-//!    One that runs after others waits for their ends ([`dependencies`]).
+//! Invariants:
+//! 1. [`create`] writes the execution's row and one entry in a ready queue or the due index. A client-chosen id, a
+//!    unique key, a payload over [`INLINE_PAYLOAD_MAX`] and a start deadline each add one row.
+//! 2. An open, unleased execution has exactly one next event: a due entry, or a place in a ready queue or parked list.
+//!    A buffered execution waits for another to end, with its start deadline as its due entry. An execution with
+//!    [`dependencies`] waits for them to end.
 
 mod due;
 pub(crate) mod replay;
@@ -44,44 +44,43 @@ use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::schedule::JobTemplate;
 use punctual_store::{Family, Row, keys};
 
-/// What a new execution is made of.
+/// The parameters for creating an execution.
 #[derive(Debug)]
 pub(super) struct NewExecution {
     pub(super) tenant: TenantNo,
-    /// Its line; it exists.
+    /// The queue, which must exist.
     pub(super) queue: QueueNo,
-    /// Chosen id, which the caller has found to be free; `None`: minted.
+    /// A client-chosen id that the caller has checked is unused, or `None` to generate an id.
     pub(super) id: Option<ExecutionId>,
-    /// Its occurrence, for one of a schedule.
+    /// The schedule occurrence that the execution runs, if any.
     pub(super) occurrence: Option<OccurrenceRef>,
-    /// Why it exists.
+    /// The reason for creating the execution.
     pub(super) cause: Cause,
-    /// What to run, payload inside whatever its size.
+    /// The job to run, with its payload inline regardless of size.
     pub(super) template: JobTemplate,
-    /// When it may become ready; at or before log time: at once.
+    /// When the execution becomes ready. A time at or before log time means immediately.
     pub(super) due_at: Timestamp,
-    /// Unique key, which the caller has found to be free, or to be held by the one that it waits for.
+    /// The unique key. The caller has checked that it is free, or held by the execution that this one waits for.
     pub(super) unique_key: Option<String>,
     /// W3C trace context of the creator.
     pub(super) traceparent: Option<String>,
-    /// Hash of what the creator sent; 0 where nobody compares it.
+    /// Hash of the submitted request, or 0 if it is never compared.
     pub(super) fingerprint: u64,
-    /// The dead letter that it runs again.
+    /// The finished execution that this one replays.
     pub(super) replay_of: Option<ExecutionId>,
-    /// It waits until the other open executions of its schedule have ended.
+    /// Whether the execution waits until its schedule's other open executions have ended.
     pub(super) buffered: bool,
-    /// The executions that it runs after, as [`dependencies::look_up`] found them.
+    /// The execution's dependencies, as returned by [`dependencies::look_up`].
     pub(super) awaited: Option<Box<Awaited>>,
 }
 
-/// Creates an execution and puts it where its time says: into its line, or into the due index.
-/// Counts it into the tenant's usage. It does not touch the schedule's status row: the caller adds
-/// the id to `open` itself.
+/// Creates an execution, adds it to its ready queue or the due index, and counts it in the tenant's usage. The caller
+/// must add the id to the schedule's `open` list.
 ///
-/// The refusals are those of [`room_for`]; a refusal changed nothing.
+/// If [`check_quota`] rejects the execution, nothing is changed.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn create(
     context: &mut Context<'_>,
     new: NewExecution,
@@ -89,7 +88,7 @@ pub(super) fn create(
     create_linked(context, new, None)
 }
 
-/// [`create`] with [`Execution::links`].
+/// Like [`create`], but also sets [`Execution::links`].
 pub(super) fn create_linked(
     context: &mut Context<'_>,
     new: NewExecution,
@@ -98,7 +97,7 @@ pub(super) fn create_linked(
     create_timed(context, new, links, None)
 }
 
-/// [`create_linked`] with [`Execution::due_offset`].
+/// Like [`create_linked`], but also sets [`Execution::due_offset`].
 fn create_timed(
     context: &mut Context<'_>,
     new: NewExecution,
@@ -111,7 +110,7 @@ fn create_timed(
     insert(context, new, links, due_offset).map(Ok)
 }
 
-/// [`create_timed`] without the check for room.
+/// Like [`create_timed`], but without checking quotas.
 pub(super) fn insert(
     context: &mut Context<'_>,
     new: NewExecution,
@@ -138,11 +137,11 @@ pub(super) fn insert(
     Ok(id)
 }
 
-/// Puts an execution that was never leased, and is nowhere, where its time says: into its line, or into the due index. A
-/// buffered one has no time: only its start deadline is armed. The caller writes the row.
+/// Adds a never-leased execution to its ready queue if it is due, or else to the due index. It must not be in either
+/// yet. A buffered execution only gets a timer for its start deadline. The caller writes the row.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let (tenant, due_at) = (execution.tenant, execution.due_at);
     let next = match execution.verdict() {
@@ -157,10 +156,10 @@ pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Res
     context.count(execution.queue, tenant, Counted::Waiting, 1)
 }
 
-/// Whether the tenant may create one more execution ([`quotas::room_for`]).
+/// Checks that the tenant may create one more execution.
 ///
 /// # Errors
-/// As there.
+/// See [`quotas::check_new_execution`].
 pub(super) fn room_for(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -218,8 +217,8 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
     execution
 }
 
-/// A generated id is unique in its cluster. A chosen one is not: other tenants use it too, and it can be used again after a
-/// delete. The log position of the submission stands in for it.
+/// Builds a globally unique delivery id for an HTTP job. A client-chosen execution id can recur in other tenants or
+/// after a deletion, so the submission's log position is used instead.
 fn delivery_id(cluster: u64, new: &Execution) -> Box<str> {
     match new.chosen_id {
         true => format!("{cluster:016x}-{:016x}", new.revision.number()).into(),
@@ -227,8 +226,8 @@ fn delivery_id(cluster: u64, new: &Execution) -> Box<str> {
     }
 }
 
-/// Writes what is stored beside the row: a large payload, the pointer of a chosen id, the holder of
-/// a unique key.
+/// Writes an execution's auxiliary rows: a large payload, the pointer for a client-chosen id, and the unique key's
+/// holder.
 fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let payload = &mut execution.template.payload;
     if payload.len() > INLINE_PAYLOAD_MAX {
@@ -264,10 +263,10 @@ fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(
     Ok(())
 }
 
-/// Removes a final execution from history, from its group of dead letters and from the chosen ids.
+/// Deletes a finished execution from the history and its dead letter group, and frees its client-chosen id.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn erase_final(
     context: &mut Context<'_>,
     done: &FinalExecution,
@@ -286,7 +285,7 @@ pub(super) fn erase_final(
     dead_groups::leave(context, done, (class, bucket))
 }
 
-/// Deletes a final execution: its history row and the pointer of a chosen id. Its ledger row stays.
+/// Deletes a finished execution and frees its client-chosen id. Its row in the schedule's occurrence history stays.
 impl Apply for DeleteExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()

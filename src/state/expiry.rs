@@ -1,7 +1,7 @@
-//! Leases that end without a word of their worker: overtaken by log time, or taken away.
+//! Ends leases without a report from the worker, because they expired or were revoked.
 //!
-//! Callers: [`crate::apply`]. Invariant: an item that is not the live lease (ended, or
-//! granted again) or whose lease was renewed meanwhile is passed over.
+//! Invariant: an item is ignored if its lease has already ended or been replaced. A lease that was renewed in the
+//! meantime does not expire.
 
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
@@ -17,7 +17,8 @@ use punctual_model::command::outcome::Outcome;
 use punctual_model::execution::AttemptOutcome;
 use punctual_model::lease::Lease;
 
-/// Ends each lease whose first bound has come; the bound says how its attempt ends. A lease that lives on may be overdue.
+/// Ends each lease whose earliest deadline has passed; that deadline determines the attempt's outcome. Other leases are
+/// checked for a long-running job notification.
 impl Apply for ExpireLeases {
     fn weight(&self) -> usize {
         self.items.len()

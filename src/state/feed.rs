@@ -1,11 +1,10 @@
-//! Recording the change feed.
+//! Records the change feed. Commands emit events, and each log entry writes them as history rows, so all nodes have the
+//! same events and they expire like other history.
 //!
-//! Purpose: commands say what happened, and the entry writes it as rows of history, so every node has the same events and they
-//! go by retention like all history. Callers: the commands; `api` reads through [`read`].
 //! Invariants:
-//! 1. While the feed is off, an event costs one comparison and nothing is written.
-//! 2. Events are written by the entry that they tell of: none is lost, doubled, or tells of what did not happen.
-//! 3. Every event behind [`horizon`] is there.
+//! 1. While the feed is disabled, an event costs one comparison and nothing is written.
+//! 2. An event is written by the entry that caused it, so none is lost, duplicated or spurious.
+//! 3. Every event after [`horizon`] is available.
 
 mod read;
 
@@ -28,12 +27,13 @@ use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::Schedule;
 use punctual_store::{Family, keys, value};
 
-/// Events of one row; each has 3 KiB at most.
+/// Maximum number of events in one row. Each event takes up to 3 KiB.
 const ROW_EVENTS: u16 = 256;
-/// One retention has 32 buckets; each change of it adds one.
+/// Maximum number of history buckets that the feed tracks. One retention period needs 32, and each change of retention
+/// adds one.
 const STRETCHES_MAX: usize = 128;
 
-/// The last entry of which events may be missing.
+/// Returns the log index after which the feed is complete. Events up to this index may be missing.
 #[must_use]
 pub fn horizon(state: &Resident) -> u64 {
     let mut stretches = state.feed.stretches.iter();
@@ -84,7 +84,7 @@ impl Context<'_> {
         }
     }
 
-    /// A denied call changed nothing, so it is no event.
+    /// Emits the feed event for an audit record. A denied request changed nothing, so it emits none.
     pub(crate) fn feed_audited(&mut self, record: &AuditRecord) {
         if record.action != "access.denied" {
             self.feed(|_| FeedEvent {
@@ -94,7 +94,7 @@ impl Context<'_> {
         }
     }
 
-    /// A change that leaves an audit record only sometimes, and not this time.
+    /// Emits the feed event for a change that wrote no audit record.
     pub(crate) fn feed_unaudited(&mut self, action: &str, target: impl FnOnce() -> String) {
         self.feed(|context| FeedEvent {
             record: context.audit_record(action.to_owned(), target()),
@@ -118,7 +118,7 @@ impl Context<'_> {
             let row = &done.execution;
             let mut event =
                 context.event_of(row.state.as_str(), row, Some(done.reason.as_str()), None);
-            // A worker's report may carry out what somebody else has asked for.
+            // Attribute a cancellation to the caller who requested it, not to the worker whose report completed it.
             if let (ExecutionState::Cancelled, Some(request)) = (row.state, &row.cancel) {
                 event.record.actor = Actor::Named(request.by.clone());
                 event.record.reason.clone_from(&request.reason);
@@ -166,7 +166,8 @@ impl Context<'_> {
     }
 }
 
-/// Writes the events of the entry. The one that turns the feed on has none: it would have only some.
+/// Writes the current entry's events. The entry that enables the feed writes none, because its events would be
+/// incomplete.
 pub(crate) fn write(context: &mut Context<'_>) -> Result<(), Fault> {
     let token = context.token;
     let is_due = !context.events.is_empty() && context.state.feed.from < token;

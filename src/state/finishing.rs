@@ -1,16 +1,15 @@
-//! The end of an execution: from the live family to history, once, for good.
+//! Finishes an execution: moves it permanently from the live rows to the history, and updates its schedule, dependents
+//! and keys.
 //!
-//! Callers: [`crate::lease_end`], `cancel`, `executions` (deadlines, a replaced unique key).
 //! Invariants:
-//! 1. A final row is written once; only the replay of a dead letter is noted in it later. It holds
-//!    the payload whatever its size, so that it goes with its bucket and nothing is left behind.
-//! 2. Write budget: the live row and the history row, beside what the caller lets go of (lease,
-//!    line or due entry). One key more for each of: a stored body, a chosen id, a unique key; two
-//!    for one of a schedule (status and ledger), one for a dead letter (its group, and another one for
-//!    the first of a group), two more when the schedule completes, plans again
-//!    or pauses by it; three when a parked execution takes its slot; two for a notice, and for each dependent.
-//! 3. The schedule learns of it in the same entry: open list, totals, recent outcomes, self-pause,
-//!    completion.
+//! 1. A history row is written once, and later only annotated, for example with its replay. It contains the payload
+//!    regardless of size, so nothing is left behind when its bucket expires.
+//! 2. Finishing writes the live row and the history row, besides removing the lease, queue entry or due entry. These
+//!    add one write each: a separately stored payload, a client-chosen id, a unique key, a dead letter's group, and
+//!    creating that group. These add two each: the schedule's status and occurrence history; completing, replanning or
+//!    pausing the schedule; a notification; a dependent. Promoting a parked execution adds three.
+//! 3. The same log entry updates the schedule's open list, totals and recent outcomes, and pauses or completes the
+//!    schedule if needed.
 
 use crate::context::{Context, Counted};
 use crate::firing::overlap;
@@ -32,20 +31,19 @@ use punctual_model::schedule::{
 };
 use punctual_store::{Family, keys};
 
-/// How an execution ends.
+/// The final state, reason and result with which an execution ends.
 #[derive(Debug)]
 pub(super) struct Final {
-    /// Its final state.
     pub(super) state: ExecutionState,
     pub(super) reason: FinalReason,
-    /// JSON text that the worker returned; empty: none.
+    /// The JSON result that the worker returned, or empty if there is none.
     pub(super) result: Vec<u8>,
-    /// Error, result or progress was cut.
+    /// Whether the error, result or progress was truncated.
     pub(super) truncated: bool,
 }
 
 impl Final {
-    /// Without a result.
+    /// Creates an end without a result.
     pub(super) const fn plain(state: ExecutionState, reason: FinalReason) -> Self {
         Self {
             state,
@@ -56,26 +54,26 @@ impl Final {
     }
 }
 
-/// Where the history row is.
+/// The retention class and bucket that contain a history row.
 #[derive(Clone, Copy)]
 struct Place {
     class: RetentionClass,
     bucket: u32,
 }
 
-/// An execution that has become history; its schedule and those that wait for it do not know yet.
+/// An execution that has been moved to the history. Its schedule and the leader have not been updated yet.
 pub(super) struct Ended {
     pub(super) done: FinalExecution,
     place: Place,
     was_offered: bool,
 }
 
-/// Ends an open execution that has no live lease: it leaves its line or the due index, its row
-/// becomes history, and whoever it held back goes on. Rewrites the status row of its schedule: hold
-/// no copy of that over this call.
+/// Ends an open, unleased execution: removes it from its queue or the due index, moves it to the history, and releases
+/// the executions that it blocked. This rewrites the schedule's status row, so callers must not keep a copy of that row
+/// across the call.
 ///
 /// # Errors
-/// Any [`Fault`]; [`Fault::Invariant`] for one that is leased or final.
+/// Any [`Fault`]; [`Fault::Invariant`] if the execution is leased or already finished.
 pub(super) fn finish(
     context: &mut Context<'_>,
     execution: Execution,
@@ -89,7 +87,8 @@ pub(super) fn finish(
     announce(context, &ended)
 }
 
-/// The part of [`finish`] that concerns the execution alone. The caller tells its schedule and calls [`announce`].
+/// Performs the part of [`finish`] that moves the execution to the history. The caller must update the schedule and
+/// call [`announce`].
 ///
 /// # Errors
 /// As [`finish`].
@@ -156,13 +155,13 @@ pub(super) fn conclude(
     })
 }
 
-/// Takes an open execution without a live lease out of wherever its state says it is, uncounted.
+/// Removes an open, unleased execution from its ready queue, parked list or the due index, and from its queue's counts.
 ///
 /// # Errors
-/// Any [`Fault`]; [`Fault::Invariant`] for one that is leased or final.
+/// Any [`Fault`]; [`Fault::Invariant`] if the execution is leased or already finished.
 pub(super) fn take_out(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let kind = match execution.state {
-        // Its lease has just ended: it is nowhere.
+        // The lease has just ended, so the execution is in no queue or index.
         ExecutionState::Leased => return Ok(()),
         ExecutionState::Ready => {
             let lease = context.state.lease(execution.tenant, &execution.id);
@@ -194,7 +193,7 @@ pub(super) fn take_out(context: &mut Context<'_>, execution: &mut Execution) -> 
     Ok(())
 }
 
-/// Moves a payload that is stored apart into the row.
+/// Moves a separately stored payload into the execution's row.
 fn take_in_payload(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     if execution.payload == StoredPayload::Inline {
         return Ok(());
@@ -217,7 +216,8 @@ fn let_go_of_keys(
 ) -> Result<(), Fault> {
     if let Some(unique) = &execution.unique_key {
         let key = keys::unique(execution.tenant, unique);
-        // Of two that share a key one waits for the other, so the end of any other reads nothing.
+        // Two executions share a unique key only if one waits for the other. Without dependencies, the key's row need
+        // not be read.
         let is_alone = execution.dependents.is_empty() && execution.awaited.is_none();
         let holder: Option<UniqueHolder> = match is_alone {
             true => None,
@@ -247,10 +247,11 @@ fn let_go_of_keys(
     Ok(())
 }
 
-/// Tells who waits for its end, and lets another one of its concurrency key go.
+/// Notifies the leader that an execution has finished. If it was in the ready queue, promotes a parked execution of its
+/// concurrency key.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;
@@ -268,10 +269,11 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), F
     }
 }
 
-/// The ledger row of its nominal time; of one that was fired by hand, of its creation.
+/// Writes a finished run to its schedule's occurrence history, under its scheduled time, or its creation time if
+/// triggered manually.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;
@@ -291,7 +293,7 @@ pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(
         finished_at: done.finished_at,
     };
     let Place { class, bucket } = ended.place;
-    // The row of a replay or a backfill stands beside that of the nominal time's own execution.
+    // A replay or backfill uses a separate key, so that it does not overwrite the regular run of the same time.
     let is_by_rule = matches!(execution.cause, Cause::Due | Cause::CatchUp);
     let key = match is_by_rule {
         true => keys::ledger(class, bucket, tenant, id, at, incarnation),
@@ -303,8 +305,8 @@ pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(
     context.put(Family::History, key, &row)
 }
 
-/// Its place in the ledger, and the schedule's status. A schedule that was deleted, or replaced by another of the name, does
-/// not know the execution any more: then only the ledger is written.
+/// Records a finished run in the occurrence history and the schedule's status. The status is not updated if the
+/// schedule has been deleted or recreated.
 fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
     enter_ledger(context, ended)?;
     let done = &ended.done;
@@ -334,7 +336,7 @@ fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> 
     context.put_hot(key, status)
 }
 
-/// The schedule that counts an execution among its open ones, with its status.
+/// Returns the id and status of the schedule that lists this execution as open.
 fn known_by<'e>(
     context: &Context<'_>,
     execution: &'e Execution,
@@ -349,8 +351,8 @@ fn known_by<'e>(
     Ok(status.map(|status| (id, status)))
 }
 
-/// Totals and recent outcomes. Only a dead letter is a failure, and only a success ends a row of
-/// them: cancelled and expired executions say nothing about the work itself.
+/// Updates a schedule's totals and recent outcomes. Only a dead letter counts as a failure, and only a success resets
+/// the consecutive failures. Cancelled and expired executions say nothing about the job itself.
 pub(super) fn count_outcome(
     context: &Context<'_>,
     status: &mut ScheduleStatus,
@@ -385,8 +387,8 @@ pub(super) fn count_outcome(
     });
 }
 
-/// What the end of an execution changes for an active schedule: it pauses itself, plans the next
-/// occurrence of an `after_end` rule, or completes.
+/// Updates an active schedule after a run ends: pauses it after too many failures, plans the next `after_end`
+/// occurrence, or completes it.
 fn go_on(
     context: &mut Context<'_>,
     schedule: &Schedule,

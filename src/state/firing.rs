@@ -1,11 +1,13 @@
-//! Occurrences: deciding those that are due, and firing by hand.
+//! Fires schedules: creates or skips the occurrences that are due, and applies manual triggers.
 //!
-//! Callers: `state::apply`. Write budget of [`FireOccurrences`] for n executions created: 3 + 2 n (the status row, the old and the
-//! new due entry; then a row and a place in a line for each), one more for each run of skips, and what
-//! `executions::create` adds for large payloads and start deadlines. Counters are written once an entry.
+//! To create n executions, [`FireOccurrences`] writes 3 + 2n rows: the status, the old and new due entries, and a row
+//! and a queue entry for each execution. Each range of skips adds one row, as do large payloads and start deadlines.
+//! Counters are written once per log entry.
+//!
 //! Invariants:
-//! 1. The entry that decides an occurrence moves the cursor past it: compared and swapped on what the leader read.
-//! 2. Every nominal time that a command names ends in an execution or in a skip record.
+//! 1. The entry that decides an occurrence moves the cursor past it, with a compare-and-swap on the cursor that the
+//!    leader read.
+//! 2. Every scheduled time in a command results in an execution or a skip record.
 
 pub(super) mod backfill;
 pub mod overlap;
@@ -67,7 +69,7 @@ impl Apply for FireOccurrences {
     }
 }
 
-/// Creates an execution of a schedule by hand, paused or not. It counts as open for overlap, not as an occurrence.
+/// Runs a schedule manually, even if it is paused. The run counts for the overlap policy, but is not an occurrence.
 impl Apply for TriggerSchedule {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()

@@ -1,10 +1,9 @@
-//! Gates: what may hold ready work back, each judged in one place.
+//! Defines the conditions that can stop a ready job from being leased: pauses, limits, throttles and circuit breakers.
+//! The state machine, the leader and `explain` all use them, so they cannot disagree.
 //!
-//! Purpose: apply grants by them, the leader chooses work by them, and explanations name them, so the three cannot differ.
-//! Callers: `state::{limits, parking}`, `leader::admission`, `api::explain`.
 //! Invariants:
-//! 1. A gate looks at memory and log time only.
-//! 2. A gate about something that the subject does not name is open.
+//! 1. A condition depends only on the in-memory state and log time.
+//! 2. A condition passes if it concerns a field that the subject leaves unset.
 
 use crate::brakes;
 use crate::limits;
@@ -19,13 +18,13 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::throttle::Throttle;
 
-/// What wants to pass. Parts that are not named are not judged: a queue alone is held by the gates of the queue.
+/// The job, queue or tenant that grant conditions are checked for. Conditions on unset fields are skipped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Subject<'a> {
     pub tenant: Option<TenantNo>,
     pub queue: Option<QueueNo>,
     pub kind: Option<&'a Kind>,
-    /// Its concurrency key.
+    /// The concurrency key.
     pub key: Option<&'a str>,
 }
 
@@ -41,28 +40,28 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// How a gate holds something back.
+/// The reason why a grant condition blocks a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold<'a> {
-    /// Somebody has paused it.
+    /// A pause is in effect.
     Paused(&'a PauseInfo),
-    /// It is not open to the tenant.
+    /// The tenant may not use the queue.
     Closed,
-    /// As many leases live as may.
+    /// The limit on concurrent leases is reached.
     Full {
-        /// How many may.
+        /// Maximum number of concurrent leases.
         limit: u64,
-        /// How many do.
+        /// Current number of leases.
         used: u64,
         /// Log time at which the limit ends.
         until: Option<Timestamp>,
     },
-    /// A rate lets the next one go at this log time.
+    /// A rate limit allows the next grant at this log time.
     Until(Timestamp),
 }
 
 impl Hold<'_> {
-    /// The log time at which it ends by itself; `None`: when something is freed or changed.
+    /// Returns the log time at which the block ends, or `None` if it lasts until a lease ends or a setting changes.
     #[must_use]
     pub const fn until(&self) -> Option<Timestamp> {
         match self {
@@ -76,47 +75,44 @@ impl Hold<'_> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gate {
-    /// Pause of everything.
     ClusterPause,
-    /// Pause of the tenant.
     TenantPause,
-    /// Pause of the queue.
     QueuePause,
-    /// Pause of the kind.
+    /// The job kind must not be paused.
     KindPause,
-    /// Pause of the concurrency key.
+    /// The concurrency key must not be paused.
     KeyPause,
-    /// Tenants that may use the queue.
+    /// The queue must allow the tenant.
     QueueAccess,
-    /// Leases of the concurrency key.
+    /// The concurrency key's limit on concurrent leases.
     KeyLimit,
-    /// The same, by what the queue allows a key without a limit of its own.
+    /// The queue's `max_leased_per_key`, for concurrency keys without their own limit.
     QueueKeyLimit,
-    /// Leases of the queue.
+    /// The queue's limit on concurrent leases.
     QueueLimit,
-    /// Leases of the tenant.
+    /// The tenant's limit on concurrent leases.
     TenantLimit,
     ClusterThrottle,
     TenantThrottle,
     QueueThrottle,
     KindThrottle,
     KeyThrottle,
-    /// Failures in the queue.
+    /// The queue's circuit breaker.
     QueueBrake,
-    /// Failures of the kind.
+    /// The job kind's circuit breaker.
     KindBrake,
-    /// Failures of the concurrency key.
+    /// The concurrency key's circuit breaker.
     KeyBrake,
-    /// Grants of the queue per span.
+    /// The queue's rate limit.
     QueueRate,
-    /// Grants of the tenant per span.
+    /// The tenant's rate limit.
     TenantRate,
-    /// Grants of the concurrency key per span.
+    /// The concurrency key's rate limit.
     KeyRate,
 }
 
 impl Gate {
-    /// All of them, in the order in which apply judges.
+    /// All conditions, in the order in which the state machine checks them.
     pub const ALL: &'static [Self] = &[
         Self::ClusterPause,
         Self::TenantPause,
@@ -140,7 +136,7 @@ impl Gate {
         Self::TenantRate,
         Self::KeyRate,
     ];
-    /// Those that a queue meets as a whole.
+    /// The conditions that block a whole queue.
     pub const OF_QUEUE: &'static [Self] = &[
         Self::ClusterPause,
         Self::QueuePause,
@@ -150,7 +146,7 @@ impl Gate {
         Self::QueueBrake,
         Self::QueueRate,
     ];
-    /// Those that a tenant meets in a queue, beside [`Gate::OF_QUEUE`].
+    /// The conditions that block one tenant's jobs in a queue, in addition to [`GrantCondition::OF_QUEUE`].
     pub const OF_TENANT: &'static [Self] = &[
         Self::QueueAccess,
         Self::TenantPause,
@@ -158,7 +154,7 @@ impl Gate {
         Self::TenantThrottle,
         Self::TenantRate,
     ];
-    /// Those that only some work of a line meets.
+    /// The conditions that depend on a job's kind or concurrency key.
     pub const OF_ITEM: &'static [Self] = &[
         Self::KindPause,
         Self::KeyPause,
@@ -170,7 +166,7 @@ impl Gate {
         Self::KeyBrake,
         Self::KeyRate,
     ];
-    /// Those that hold something back whatever its concurrency key and tenant have free.
+    /// The conditions on a job's queue or kind that block it even if its concurrency key and tenant have free slots.
     pub const OF_PLACE: &'static [Self] = &[
         Self::QueuePause,
         Self::KindPause,
@@ -179,9 +175,9 @@ impl Gate {
         Self::QueueBrake,
         Self::KindBrake,
     ];
-    /// Those that count the slots of a concurrency key.
+    /// The conditions that limit a concurrency key's slots.
     pub const OF_SLOTS: &'static [Self] = &[Self::KeyLimit, Self::QueueKeyLimit, Self::KeyThrottle];
-    /// Those of throttles and ramps.
+    /// The conditions for throttles and ramps.
     pub const THROTTLES: &'static [Self] = &[
         Self::ClusterThrottle,
         Self::TenantThrottle,
@@ -189,10 +185,10 @@ impl Gate {
         Self::KindThrottle,
         Self::KeyThrottle,
     ];
-    /// Those that failures shut.
+    /// The conditions for circuit breakers.
     pub const BRAKES: &'static [Self] = &[Self::QueueBrake, Self::KindBrake, Self::KeyBrake];
 
-    /// Its name in answers.
+    /// The condition's name in API responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -220,13 +216,13 @@ impl Gate {
         }
     }
 
-    /// Whether it is a rate, which a grant spends.
+    /// Whether the condition is a rate limit, which each grant consumes.
     #[must_use]
     pub const fn is_rate(self) -> bool {
         matches!(self, Self::QueueRate | Self::TenantRate | Self::KeyRate)
     }
 
-    /// The brake that `subject` meets here, released or not.
+    /// Returns the circuit breaker that this condition applies to `subject`, even if it is released.
     #[must_use]
     pub fn brake<'a>(self, state: &'a Resident, subject: Subject<'_>) -> Option<&'a Brake> {
         let scope = match self {
@@ -242,7 +238,7 @@ impl Gate {
         state.brakes.get(&scope)
     }
 
-    /// The throttle that `subject` meets here; it may be over.
+    /// Returns the throttle that this condition applies to `subject`, even if it has expired.
     #[must_use]
     pub fn throttle<'a>(self, state: &'a Resident, subject: Subject<'_>) -> Option<&'a Throttle> {
         let tenant = || Some(state.tenants.get(&subject.tenant?)?.id.clone());
@@ -261,7 +257,7 @@ impl Gate {
         state.throttles.get(&scope)
     }
 
-    /// Holds a limit on leases, which ends at `until`, against what this gate counts.
+    /// Checks whether one more lease would exceed `limit`, which applies until `until`.
     fn full<'a>(
         self,
         state: &Resident,
@@ -288,8 +284,8 @@ impl Gate {
         (used.saturating_add(wanted) > limit).then_some(Hold::Full { limit, used, until })
     }
 
-    /// How it holds `subject` back at log time `now`, while `under_way` other grants that it counts are not applied yet;
-    /// `None`: it lets one more go.
+    /// Returns why this condition blocks `subject` at log time `now`, or `None` if it allows another grant. `under_way`
+    /// is the number of grants that are proposed but not yet applied.
     #[must_use]
     pub fn look<'a>(
         self,
@@ -300,7 +296,7 @@ impl Gate {
     ) -> Option<Hold<'a>> {
         let queue = || state.queues.get(&subject.queue?);
         let tenant = || state.tenants.get(&subject.tenant?);
-        // Without any limits of keys, which is usual, no name is copied.
+        // Avoid copying the key's name in the common case that no key has a limit.
         let limited = subject.key.filter(|_| !state.keys.is_empty());
         let key = || state.keys.get(&(subject.tenant?, limited?.to_owned()));
         let full = |limit| self.full(state, subject, (limit, None), under_way);
@@ -356,7 +352,7 @@ impl Gate {
     }
 }
 
-/// The first of `gates` that holds `subject` back, and how.
+/// Returns the first of the conditions that blocks `subject`, with the reason.
 #[must_use]
 pub fn first<'a>(
     gates: &[Gate],

@@ -1,15 +1,14 @@
-//! Granting leases.
+//! Grants leases on ready executions to workers.
 //!
-//! Callers: [`crate::apply`]. Invariants:
+//! Invariants:
 //! 1. An execution has at most one live lease, whatever a leader proposes.
-//! 2. The token of a lease is the entry's, and larger than that of any earlier lease of the
-//!    execution: one entry grants an execution once.
-//! 3. Workers name a lease by execution, attempt and token, not by tenant. So one entry never grants two executions of the
-//!    same id, which callers may choose alike in two tenants.
-//! 4. Write budget of a grant: the lease's row and the place in the ready line. The execution's row
-//!    is not rewritten, except to let go of a deadline that was armed for its time in the line
-//!    (`timeouts.start`, or `timeouts.total` after a retry): its due entry and its row are two keys
-//!    more. One that was parked at its key has its row rewritten too.
+//! 2. A lease's fencing token is the entry's log index. One entry grants an execution only once, so the token exceeds
+//!    those of the execution's earlier leases.
+//! 3. Workers identify a lease by execution, attempt and fencing token, without the tenant. Two tenants can choose the
+//!    same execution id, so one entry never grants two executions with the same id.
+//! 4. A grant writes the lease's row and deletes the ready queue entry. The execution's row is rewritten only if it was
+//!    parked or had a deadline timer (`timeouts.start`, or `timeouts.total` after a retry), whose due entry is also
+//!    deleted.
 
 use std::sync::Arc;
 
@@ -31,7 +30,7 @@ use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_store::{Family, Row, keys};
 
-/// Grants each item that still fits.
+/// Leases each requested execution that is still ready and not blocked.
 impl Apply for GrantLeases {
     fn weight(&self) -> usize {
         self.items.len()
@@ -127,7 +126,7 @@ fn grant_one(
     Ok(Ok(Box::new(Granted { lease, execution })))
 }
 
-/// Whether the execution is where the leader believes it to be.
+/// Checks that the execution is still ready, and in the queue that the leader expects.
 fn fits(
     context: &Context<'_>,
     item: &GrantItem,
@@ -136,11 +135,12 @@ fn fits(
     if execution.state != ExecutionState::Ready || execution.queue != item.queue {
         return Err(GrantRefusal::NotReady);
     }
-    // From level 2 on it takes any slot that is free: the first of its key may stand where no worker comes.
+    // From feature level 2 on, a parked execution may take any free slot, because the key's first execution may be in a
+    // queue without workers.
     if execution.parked && !context.has(feature::PARKED_GRANTS) {
         return Err(GrantRefusal::KeyFull);
     }
-    // Its deadline has come: the entry that ends it is on its way.
+    // The execution's deadline is due, and a later entry will process it.
     if execution.due_key.is_some_and(|key| key.at <= context.now) {
         return Err(GrantRefusal::NotReady);
     }

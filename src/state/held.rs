@@ -1,10 +1,10 @@
-//! The memory of a replica, held for reading.
+//! Provides the read guard for a replica's in-memory state, and detects recursive locking.
 //!
-//! Purpose: keep a thread from waiting for itself. Apply waits for every reader, and whoever asks to read waits for an
-//! apply that came first: a thread that asks twice can stand still for ever, and with it the node. It takes a commit in
-//! between, so it would hardly ever show in a test by itself.
-//! Callers: [`crate::replica`], [`crate::reader`].
-//! Invariant: a thread holds it once. Tests and debug builds panic at the second time, whether or not somebody writes.
+//! Applying an entry waits for all readers, and new readers wait behind it. So a thread that takes the read lock twice
+//! can deadlock the node. That needs a commit between the two locks, so tests would rarely hit it by chance.
+//!
+//! Invariant: a thread holds at most one guard on a state. Tests and debug builds panic on a second one, even without a
+//! writer.
 
 use std::ops::Deref;
 
@@ -12,7 +12,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::resident::Resident;
 
-/// See the module. Let it go soon: nothing is applied while it lives.
+/// A read lock on the in-memory state. Drop it quickly, because no entry can be applied while it is held.
 pub struct Held<'a> {
     resident: RwLockReadGuard<'a, Resident>,
     #[cfg(any(debug_assertions, feature = "testing"))]
@@ -48,7 +48,7 @@ mod once {
     use std::panic::Location;
 
     thread_local! {
-        /// What this thread holds, and who took it.
+        /// The address of each lock that this thread holds, and the source location that acquired it.
         static HELD: RefCell<Vec<(usize, &'static Location<'static>)>> = const { RefCell::new(Vec::new()) };
     }
 

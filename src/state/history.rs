@@ -1,7 +1,7 @@
-//! Finding and placing rows of the history family.
+//! Chooses the retention class for finished executions, and finds their rows in the history buckets. The state machine
+//! and readers share these rules.
 //!
-//! Purpose: one rule for where a final execution is, for apply and for reads. Callers: `state`, `api` reads.
-//! Invariant: a row in a bucket below its class's watermark is absent, bytes present or not.
+//! Invariant: a row in a bucket below its class's watermark counts as deleted, even if it is still on disk.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -18,7 +18,7 @@ use punctual_model::queue::QueueRetention;
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// Reads one row: apply reads through its overlay, everybody else through a view.
+/// A function that reads one row, from the state machine's transaction or from a view of the store.
 pub type GetRow<'a> = dyn FnMut(Family, &[u8]) -> Result<Option<Vec<u8>>, Fault> + 'a;
 
 /// Default retention of succeeded executions.
@@ -55,7 +55,7 @@ const fn span_of(retention: QueueRetention, state: ExecutionState) -> Option<Mil
     }
 }
 
-/// The keys of a class that are still there.
+/// Returns the key range of a retention class's unexpired buckets.
 pub(crate) fn kept_range(cluster: &ClusterState, class: RetentionClass) -> KeyRange {
     KeyRange {
         from: keys::history_bucket(class, watermark(cluster, class)),
@@ -63,7 +63,7 @@ pub(crate) fn kept_range(cluster: &ClusterState, class: RetentionClass) -> KeyRa
     }
 }
 
-/// The first bucket of a class that is still there.
+/// Returns the oldest unexpired bucket of a retention class.
 pub(crate) fn watermark(cluster: &ClusterState, class: RetentionClass) -> u32 {
     cluster
         .history_from
@@ -75,7 +75,7 @@ pub(crate) fn watermark(cluster: &ClusterState, class: RetentionClass) -> u32 {
 /// A key with its value.
 type Row = (Vec<u8>, Vec<u8>);
 
-/// One seek, for walks that leap.
+/// Reads the first row of a range with a single seek.
 pub(crate) fn first_row(
     view: &dyn View,
     family: Family,
@@ -89,7 +89,7 @@ pub(crate) fn first_row(
     Ok(first)
 }
 
-/// Up to `max` rows of a range of `live`.
+/// Reads and decodes up to `max` rows from a range of the `live` column family.
 pub(crate) fn first_rows<T: value::Stored>(
     view: &dyn View,
     (range, direction): (&KeyRange, Direction),
@@ -106,14 +106,14 @@ pub(crate) fn first_rows<T: value::Stored>(
     rows.into_iter().collect()
 }
 
-/// The first key behind all rows that share bucket, tenant and tag with `key`.
+/// Returns the first key after all rows with the same bucket, tenant and tag as `key`.
 pub(crate) fn past_its_tag(key: &[u8]) -> Vec<u8> {
     let prefix = key.get(..keys::HistoryKey::PREFIX_LEN);
     let past = prefix.and_then(|prefix| KeyRange::prefix(prefix).to);
     past.unwrap_or_else(|| [key, &[0]].concat())
 }
 
-/// Whether rows of this bucket are still there.
+/// Whether this history bucket has not expired yet.
 #[must_use]
 pub fn is_kept(cluster: &ClusterState, class: RetentionClass, bucket: u32) -> bool {
     cluster
@@ -129,16 +129,17 @@ pub fn kept_buckets(
     now: Timestamp,
 ) -> impl Iterator<Item = u32> + use<> {
     let first = watermark(cluster, class);
-    // A watermark that lags (no leader for long) must not make reads probe without bound.
+    // Limit the number of buckets even if the watermark lags, for example after a long time without a leader.
     let newest = class.bucket(now);
     let oldest = first.max(newest.saturating_sub(31));
     (oldest..=newest).rev()
 }
 
-/// A class and one of its buckets.
+/// A retention class and a bucket number, which together locate history rows.
 pub type Place = (RetentionClass, u32);
 
-/// All kept buckets, the likely ones first: those of the default spans before the others, and among either the newest.
+/// Lists all unexpired buckets in search order: the default retention classes first, and newer buckets before older
+/// ones.
 fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
     let usual = [KEEP_SUCCEEDED, KEEP_DEAD, KEEP_OTHER].map(RetentionClass::for_span);
     let of = |class| kept_buckets(cluster, class, now).map(move |bucket| (class, bucket));
@@ -147,11 +148,11 @@ fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
     all
 }
 
-/// Finds a final execution. `get` reads one key. A chosen id costs two reads. A minted one is in one bucket at most: it is looked
-/// for in `near`, where bulk work found those before it, and then in up to 320, the likely ones first.
+/// Finds a finished execution. A client-chosen id costs two reads. A generated id is searched for in `near`, the
+/// buckets of recent hits, and then in up to 320 buckets, most likely first.
 ///
 /// # Errors
-/// Any [`Fault`] of `get` or of decoding.
+/// Any [`Fault`] from `get` or from decoding.
 pub fn find_final(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
@@ -176,7 +177,7 @@ pub fn find_final(
     Ok(None)
 }
 
-/// Retention classes in which the queues and tenants of now put final executions.
+/// Returns the retention classes that the current queues and tenants use for finished executions.
 #[must_use]
 pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
     let of = |queue: &QueueNo| {
@@ -201,21 +202,22 @@ pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
         .collect()
 }
 
-/// Where [`find_recent`] looks.
+/// The part of the history that [`find_recent`] searches.
 #[derive(Clone, Copy, Debug)]
 pub struct Recent<'a> {
-    /// In these classes.
+    /// The retention classes to search.
     pub classes: &'a BTreeSet<RetentionClass>,
-    /// Log time.
+    /// The current log time.
     pub now: Timestamp,
-    /// This far back.
+    /// How far back from `now` to search.
     pub back: Millis,
 }
 
-/// As [`find_final`], for one that ended lately: a chosen id is always found, a minted one costs a few reads a class.
+/// Like [`find_final`], but searches only recent buckets for a generated id, with a few reads per class. A
+/// client-chosen id is always found.
 ///
 /// # Errors
-/// Any [`Fault`] of `get` or of decoding.
+/// Any [`Fault`] from `get` or from decoding.
 pub fn find_recent(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,

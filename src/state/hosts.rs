@@ -1,7 +1,7 @@
-//! The replicated set of hosts.
+//! Maintains the replicated list of hosts on which workers have been seen.
 //!
-//! A host counts as absent as soon as its last worker is forgotten. The leader's next sweep deletes its row and writes an
-//! audit record.
+//! A host counts as absent as soon as its last worker is forgotten. The leader's next cleanup deletes its row and
+//! writes an audit record.
 
 use std::ops::ControlFlow;
 
@@ -25,7 +25,7 @@ fn stored(view: &dyn View, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault>
     first_rows(view, (&all, Direction::Forward), HOSTS.longest())
 }
 
-/// The hosts of one tenant, or those of all tenants, by name.
+/// Lists one tenant's hosts by name or, if `tenant` is `None`, the hosts shared by all tenants.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -99,7 +99,7 @@ impl Apply for NoteHosts {
     }
 }
 
-/// Makes `worker` the host's latest, and drops the oldest ones that do not fit.
+/// Records `worker` as the host's most recent worker, and drops the oldest workers beyond the count and size limits.
 fn remember(host: &mut Host, worker: &HostWorker, now: Timestamp) -> Result<(), Fault> {
     host.workers.retain(|(other, _)| other != worker);
     host.workers.push((worker.clone(), now));
@@ -111,7 +111,7 @@ fn remember(host: &mut Host, worker: &HostWorker, now: Timestamp) -> Result<(), 
     Ok(())
 }
 
-/// How many more hosts fit. If few do, it first deletes the forgotten ones.
+/// Returns how many more hosts can be stored. If half of the limit is used, first deletes the forgotten hosts.
 fn free_rows(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usize, Fault> {
     let (all, mut used) = (KeyRange::prefix(&keys::host(tenant, "")), 0);
     View::scan(
@@ -141,7 +141,7 @@ fn forget_silent(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<
     Ok(silent.len())
 }
 
-/// Runs on every host stop failing once a dead host is forgotten, so that must leave a trace.
+/// Audits that a silent host was forgotten, because runs on every host then stop reporting it as missed.
 fn audit_forgotten(context: &mut Context<'_>, host: &Host) -> Result<(), Fault> {
     if !context.has(feature::AUDITED_HOST_EXPIRY) {
         return Ok(());

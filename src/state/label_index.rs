@@ -1,7 +1,8 @@
-//! Keeps the label index in step with executions, and builds or drops it for the executions that already exist.
+//! Maintains the label index as executions change, and builds or drops it for existing executions.
 //!
-//! An entry is filed beside its execution: in `live` while that is open, then in the same bucket of `history`, so both expire
-//! together. A pass visits open executions before history. One that ends during the pass is handled by [`remove`] and [`add`].
+//! An index entry is stored with its execution: in `live` while the execution is open, then in the same `history`
+//! bucket, so both expire together. A rebuild pass visits open executions before the history. [`remove`] and [`add`]
+//! handle executions that end during the pass.
 
 use std::ops::ControlFlow;
 
@@ -23,11 +24,12 @@ use punctual_model::retention::RetentionClass;
 use punctual_store::keys::{self, HistoryKey};
 use punctual_store::{Direction, Family, KeyRange, View, value};
 
-/// Executions that one step visits at most.
+/// Maximum number of executions that one indexing step visits.
 pub(crate) const STEP_ROWS: usize = 120;
 /// A step also ends after it has read this many bytes.
 const STEP_BYTES: usize = 2 << 20;
-/// Labels that are being dropped stay listed until the pass ends. This leaves room to replace all labels at once.
+/// Maximum number of labels in a tenant's index, including those still being dropped. It allows replacing all labels at
+/// once.
 pub(crate) const LISTED_MAX: u64 = 2 * INDEXED_LABELS.max;
 
 /// The keys of `execution`'s entries for the labels whose state is `wanted`. `place` is `None` for an open execution.
@@ -60,7 +62,7 @@ pub(crate) const fn family(place: Option<Place>) -> Family {
     }
 }
 
-/// Indexes an execution that is written to `place`.
+/// Adds index entries for an execution in the history bucket `place`, or for an open execution if `place` is `None`.
 pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
     let wanted = |state| state != LabelState::Dropping;
     for key in entries(context.state, execution, place, wanted) {
@@ -68,7 +70,7 @@ pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Optio
     }
 }
 
-/// Removes the entries of an execution that leaves `place`.
+/// Removes an execution's index entries from the history bucket `place`, or from the live rows if `place` is `None`.
 pub(crate) fn remove(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
     for key in entries(context.state, execution, place, |_| true) {
         context.delete(family(place), key);
@@ -164,7 +166,8 @@ impl Apply for AdvanceLabelIndex {
     }
 }
 
-/// One step of a pass. Each `visit` method returns whether it reached the end of its part.
+/// One step of the pass that rebuilds a tenant's label index. Each `visit` method returns whether it reached the end of
+/// its range.
 struct Step {
     tenant: TenantNo,
     cursor: Vec<u8>,

@@ -1,13 +1,10 @@
-//! The end of a lease, whatever ends it.
+//! Ends a lease, whatever the cause. It removes the lease, records the attempt, frees its slots, and then finishes,
+//! delays or requeues the execution.
 //!
-//! Purpose: the one way out of a lease: its row and memory go, the attempt is recorded, its slots
-//! are free, and the execution goes on (final, backing off, waiting, or ready again). Callers:
-//! `state::{reports, expiry, cancel}`. Invariants:
-//! 1. A slot is free in the entry that ends its lease, and a parked execution of the key takes its
-//!    place there.
-//! 2. Write budget: the lease's row and the execution's row, and where the execution goes next
-//!    (history, due index or line). What a concurrency key with parked work, a schedule, a chosen
-//!    id, a unique key or a stored body add is said in [`crate::finishing`].
+//! Invariants:
+//! 1. The entry that ends a lease also frees its concurrency key's slot and promotes a parked execution.
+//! 2. Ending a lease writes the lease's row, the execution's row, and one row in the history, the due index or a ready
+//!    queue. [`crate::finishing`] lists the cases that write more.
 
 use crate::brakes;
 use crate::channels;
@@ -28,23 +25,22 @@ use punctual_model::execution::{
 use punctual_model::lease::Lease;
 use punctual_store::{Family, keys};
 
-/// How a lease ends.
+/// The outcome, error and result with which a lease ends.
 #[derive(Debug)]
 pub(super) struct End {
-    /// What becomes of the attempt.
     pub(super) outcome: AttemptOutcome,
-    /// JSON text of an error or a release's reason; empty: none.
+    /// The error or release reason as JSON, or empty if there is none.
     pub(super) error: Vec<u8>,
-    /// JSON text of a result; empty: none.
+    /// The result as JSON, or empty if there is none.
     pub(super) result: Vec<u8>,
-    /// Something of these was cut.
+    /// Whether the error or result was truncated.
     pub(super) truncated: bool,
-    /// What it brings for the retry.
+    /// Whether and when the worker wants the job to be retried.
     pub(super) wish: Wish,
 }
 
 impl End {
-    /// Without error, result or wish.
+    /// Creates an end without an error or result, which is retried according to the retry policy.
     pub(super) const fn plain(outcome: AttemptOutcome, draw: u32) -> Self {
         Self {
             outcome,
@@ -56,21 +52,21 @@ impl End {
     }
 }
 
-/// A person's or a worker's words, as the error of an attempt.
+/// Encodes an operator's or worker's reason as JSON, for an attempt's `error` field.
 pub(super) fn noted(words: Option<&str>) -> Vec<u8> {
-    // A text always encodes.
+    // Encoding a string cannot fail.
     words
         .and_then(|text| serde_json::to_vec(text).ok())
         .unwrap_or_default()
 }
 
-/// Where the execution is after it.
+/// The state of an execution after its lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct After {
     pub(super) state: ExecutionState,
     /// End of backoff or delay.
     pub(super) next_attempt_at: Option<Timestamp>,
-    /// Why it is final.
+    /// The reason why the execution finished, if it did.
     pub(super) reason: Option<FinalReason>,
 }
 
@@ -88,10 +84,10 @@ pub(super) fn leased_row(
         .ok_or_else(|| Fault::invariant(format!("leased execution {id} has no row")))
 }
 
-/// Ends the live lease of `execution` and lets it go on.
+/// Ends the live lease of `execution`, then finishes, delays or requeues the execution.
 ///
 /// # Errors
-/// Any [`Fault`]; [`Fault::Invariant`] when it has no lease.
+/// Any [`Fault`]; [`Fault::Invariant`] if the execution has no lease.
 pub(super) fn end(
     context: &mut Context<'_>,
     mut execution: Execution,
@@ -111,7 +107,7 @@ pub(super) fn end(
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
     let is_marked = is_cut && context.has(feature::TRUNCATED_ERRORS);
     if execution.attempts.len() >= ATTEMPTS_KEPT_MAX {
-        // The first one stays; the oldest of the others makes room.
+        // Always keep the first attempt, and drop the oldest of the others.
         let oldest = execution.attempts.remove(1);
         crate::logs::discard_attempt(context, &execution, &oldest)?;
     }
@@ -146,7 +142,7 @@ pub(super) fn end(
             }
         }
         Next::Ready => {
-            // It takes the slot that it frees: nothing parked is promoted.
+            // The execution takes back the slot that it freed, so no parked execution is promoted.
             return offer_again(context, execution);
         }
         Next::Later { state, delay } => {
@@ -161,7 +157,7 @@ pub(super) fn end(
     Ok(after)
 }
 
-/// Counts the lease into its execution and its operation, and answers what follows.
+/// Updates the attempt counters of the execution and its bulk operation, and decides the execution's next state.
 fn settle(
     context: &mut Context<'_>,
     execution: &mut Execution,
@@ -191,7 +187,7 @@ fn settle(
     };
     Ok(
         match retrying::next(execution, end.outcome, wish, context.now) {
-            // Without a delay it would keep its place at the head of the line, and be every probe.
+            // Without a delay, this job would stay first in the queue and be used for every circuit breaker trial.
             Next::Ready if is_spared => Next::Later {
                 state: ExecutionState::BackingOff,
                 delay: Millis(1),
@@ -201,7 +197,7 @@ fn settle(
     )
 }
 
-/// Appends the attempt, without an error that is too long.
+/// Appends the attempt to the execution's list. An oversized error is dropped.
 fn record_attempt(
     now: Timestamp,
     execution: &mut Execution,
@@ -241,11 +237,11 @@ fn offer_again(context: &mut Context<'_>, mut execution: Execution) -> Result<Af
     })
 }
 
-/// Lets an execution that is nowhere wait until `at`, and writes its row. Its next event is then, or when all time that it
-/// has is over, if that comes first.
+/// Makes an execution wait until `at`, or until its total timeout if that is earlier, and writes its row. The execution
+/// must not be in any queue or index.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn wait(
     context: &mut Context<'_>,
     mut execution: Execution,

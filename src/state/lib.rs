@@ -1,8 +1,8 @@
-//! The replicated state machine.
+//! Implements the replicated state machine, which turns committed log entries into stored state, command outcomes and
+//! effects for the leader. This crate also reads and verifies that state.
 //!
-//! Purpose: turn committed log entries into state, outcomes and effects, the same on every node.
-//! Callers: `raft` (apply, checkpoints), `leader` and `api` (reads).
-//! Invariants: apply is a pure function of (state, entry): no clock, randomness, zone data, float or hash-map order.
+//! Invariant: applying an entry is a pure function of the state and the entry, so it gives the same result on every
+//! node. It uses no clock, randomness, time zone data, floats or hash-map order.
 
 #![cfg_attr(
     test,

@@ -1,11 +1,10 @@
-//! Admission of one lease: pauses, concurrency limits, rate limits.
+//! Checks whether pauses, concurrency limits and rate limits allow an execution to be leased now, and charges the grant
+//! to the rate limits.
 //!
-//! Purpose: whether an execution may be leased now, and the spending of its rate tokens. Callers:
-//! `state::grants`; the GCRA itself also answers "when" to the leader and to reads. Invariants:
-//! 1. Every gate must admit before anything is spent, so a refusal changes nothing.
-//! 2. Usage is read where leases begin and end (live leases and their counts); there is no counter
-//!    beside them.
-//! 3. Rates are decided on log time alone, with one u64 of nanoseconds a limit.
+//! Invariants:
+//! 1. All conditions are checked before any rate is charged, so a rejection changes nothing.
+//! 2. Concurrency usage comes from the live leases and their counts. There is no separate counter.
+//! 3. Rate limits depend only on log time. Each stores a single `u64` of nanoseconds.
 
 use crate::context::Context;
 use crate::gates::{self, Gate, Subject};
@@ -16,12 +15,11 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::RateLimit;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
-/// A grant that comes this much later than its rate allows does not push the following ones back:
-/// log time moves with the entries, and their delay must not eat into the rate. Older room than
-/// this is not kept.
+/// A grant that is late by up to this much does not delay the following grants. Log time only advances with entries,
+/// and slow commits must not lower the rate. Older unused capacity is lost.
 const LATENESS_NS: u64 = 100 * NANOS_PER_MILLI;
 
-/// What a grant spends: the new theoretical arrival times, by level.
+/// The new theoretical arrival times of the queue, tenant and key rate limiters after a grant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spending {
     queue: Option<u64>,
@@ -29,10 +27,10 @@ pub(super) struct Spending {
     key: Option<u64>,
 }
 
-/// Whether `execution` may be leased now, by everything but its own state.
+/// Checks all grant conditions for `execution`, but not the execution's own state.
 ///
 /// # Errors
-/// Why not; the first gate that refuses, and of rates the last one that admits again.
+/// The first condition that blocks the grant. For rate limits, the error has the time at which all of them allow it.
 pub(super) fn admit(
     context: &Context<'_>,
     execution: &Execution,
@@ -47,7 +45,7 @@ pub(super) fn admit(
     admit_rates(context, execution)
 }
 
-/// What a grant is told that meets a gate.
+/// Returns the rejection reason for a grant that this condition blocks.
 pub(super) const fn refusal(gate: Gate) -> GrantRefusal {
     match gate {
         Gate::ClusterPause
@@ -69,8 +67,8 @@ pub(super) const fn refusal(gate: Gate) -> GrantRefusal {
     }
 }
 
-/// Whether something holds `execution` back that need not hold others of its concurrency key: its queue (paused, full, or
-/// closed to the tenant) or its kind.
+/// Whether `execution` is blocked by its queue or job kind. Other executions with the same concurrency key may then
+/// still be able to run.
 pub(super) fn is_held(context: &Context<'_>, execution: &Execution) -> bool {
     let subject = Subject::of(execution);
     gates::first(Gate::OF_PLACE, context.state, context.now, subject, 0).is_some()
@@ -105,7 +103,7 @@ fn admit_rates(context: &Context<'_>, execution: &Execution) -> Result<Spending,
     Ok(Spending { queue, tenant, key })
 }
 
-/// Spends what [`admit`] found.
+/// Charges a grant to the rate limits, using the values that [`admit`] computed.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: Spending) {
     brakes::spend(context, execution);
     throttles::spend(context, execution);
@@ -126,20 +124,19 @@ pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: 
     }
 }
 
-/// The generic cell rate algorithm: takes one grant at `now` from a limit whose theoretical arrival
-/// time is `tat_ns` (nanoseconds since the epoch; 0 at rest), and answers the new one.
+/// Takes one grant from a rate limit, using the generic cell rate algorithm (GCRA). `tat_ns` is the theoretical arrival
+/// time in nanoseconds since the epoch, or 0 if unused. Returns the new arrival time.
 ///
-/// After a rest at most `burst` grants at one instant, then one every `per / count` (rounded up to
-/// whole nanoseconds) on a grid: under constant demand a late entry admits what came due since the
-/// last one, up to [`LATENESS_NS`].
+/// An idle limit allows `burst` grants at once, then one every `per / count`, rounded up to whole nanoseconds. Under
+/// constant demand, a late entry may catch up on the grants missed within [`LATENESS_NS`].
 ///
 /// # Errors
-/// The first log time at which one more is admitted, if nothing is taken before.
+/// The earliest log time at which another grant is allowed.
 pub(super) fn take(rate: &RateLimit, tat_ns: u64, now: Timestamp) -> Result<u64, Timestamp> {
     take_behind(rate, tat_ns, 0, now)
 }
 
-/// [`take`] for one that goes behind `under_way` others.
+/// Like [`take`], but first accounts for `under_way` grants that are not applied yet.
 ///
 /// # Errors
 /// As [`take`].

@@ -1,10 +1,10 @@
-//! Stores, trims and deletes the logs of jobs. [`read`] reads them.
+//! Stores, trims and deletes the output logs of jobs. [`read`] reads them.
 //!
-//! Callers: `reports` appends; the end of a lease or an execution records when its logs expire; the leader's sweep deletes.
 //! Invariants:
 //! 1. A log only grows at its end. A gap is never filled later, so every reader sees the same order.
-//! 2. A chunk never moves. It belongs to a live lease, to a kept attempt of an open execution, or to one [`LogExpiry`] row.
-//! 3. Apply neither compresses nor decompresses, and does no work for a job without a log.
+//! 2. A chunk never moves. It belongs to a live lease, to a retained attempt of an open execution, or to one
+//!    [`LogExpiry`] row.
+//! 3. The state machine neither compresses nor decompresses, and does no work for a job without a log.
 
 pub mod read;
 
@@ -26,7 +26,8 @@ use punctual_model::log::{
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// Stored bytes that one [`DeleteLogs`] deletes. Each row counts at least [`DELETE_ROW_MIN`], which limits it to 800 chunks.
+/// Maximum number of stored bytes that one [`DeleteLogs`] deletes. Each row counts as at least [`DELETE_ROW_MIN`], so
+/// at most 800 chunks are deleted.
 const DELETE_BYTES: usize = 800 * DELETE_ROW_MIN;
 const DELETE_ROW_MIN: usize = 512;
 
@@ -37,7 +38,7 @@ pub fn max_bytes(resident: &Resident, queue: QueueNo) -> u64 {
     own.unwrap_or(DEFAULT_MAX_BYTES)
 }
 
-/// The keys of all chunks of the leases with tokens from `first` to `last`.
+/// The key range of an execution's log chunks for the fencing tokens from `first` to `last`.
 fn chunks_of(tenant: TenantNo, id: &ExecutionId, (first, last): (u64, u64)) -> KeyRange {
     KeyRange::new(
         keys::log_chunk(tenant, id, first, 0),
@@ -45,7 +46,7 @@ fn chunks_of(tenant: TenantNo, id: &ExecutionId, (first, last): (u64, u64)) -> K
     )
 }
 
-/// Appends a chunk to the log of a live lease, unless the log already reaches its end.
+/// Appends a chunk to the log of a live lease. The chunk is ignored if the log already extends to the chunk's end.
 pub(crate) fn append(
     context: &mut Context<'_>,
     place: &LeaseKey,
@@ -74,7 +75,8 @@ pub(crate) fn append(
         log.kept = log.kept.saturating_add(chunk.cost());
         let key = keys::log_chunk(tenant, id, token, chunk.end());
         context.put(Family::Body, key, chunk)?;
-        // Enough rows to make room for this chunk, and so few that a lowered limit cannot stall apply.
+        // Delete enough old chunks to fit this one, but no more, so that a lowered limit cannot stall the state
+        // machine.
         for _ in 0..=chunk.cost() / CHUNK_COST_MIN {
             if log.kept <= max || !trim(context, place, token, &mut log)? {
                 break;
@@ -124,7 +126,7 @@ pub(crate) fn expire_with(
     row.map_or(Ok(()), |row| put_expiry(context, &row))
 }
 
-/// Lets the logs of a deleted execution expire now.
+/// Marks the logs of a deleted execution for immediate deletion.
 pub(crate) fn discard(
     context: &mut Context<'_>,
     execution: &Execution,
@@ -137,7 +139,7 @@ pub(crate) fn discard(
     put_expiry(context, &LogExpiry { place: None, ..row })
 }
 
-/// Lets the log of an attempt that its execution no longer keeps expire now.
+/// Marks an attempt's log for immediate deletion, after the attempt was dropped from its execution.
 pub(crate) fn discard_attempt(
     context: &mut Context<'_>,
     execution: &Execution,
@@ -201,7 +203,8 @@ impl Apply for DeleteLogs {
     }
 }
 
-/// Leaves the queue's revision as it is: the limit is not part of its definition.
+/// Sets a queue's log size limit. The queue's revision does not change, because the limit is not part of its
+/// definition.
 impl Apply for PutLogLimit {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None

@@ -1,7 +1,5 @@
-//! What Raft needs of a state machine, in our own words.
-//!
-//! Purpose: keep openraft's types out of `state` and the state's types out of `raft`.
-//! Callers: `raft` drives a [`Machine`]; `state` implements it over a store; tests implement toy ones.
+//! Defines the interface through which Raft drives a state machine. It keeps openraft's types out of the `state` crate,
+//! and the state's types out of the `raft` crate.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,13 +11,13 @@ use punctual_base::fault::Fault;
 use punctual_store::log::{LogRecord, Position};
 use punctual_store::{Checkpoint, Staging};
 
-/// What applying one entry answers: for a batch, its outcomes by position (opaque to `raft`); else `None`.
+/// The result of applying one entry: a batch's outcomes, which are opaque to `raft`, or `None` for other entries.
 pub type EntryAnswer = Option<Arc<dyn Any + Send + Sync>>;
 
-/// How far a state goes.
+/// The last log position and membership that a state machine has applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// Last entry in the state; `None` for an empty one.
+    /// The last applied entry, or `None` if the state is empty.
     pub position: Option<Position>,
     /// Last applied membership with the position of its entry; `None` before the first.
     pub membership: Option<(Position, Bytes)>,
@@ -27,17 +25,17 @@ pub struct Applied {
 
 /// A replicated state machine. Calls come from one task, in log order; each may block on the disk.
 pub trait Machine: Send + Sync + 'static {
-    /// How far the current state goes (visible, perhaps not yet durable).
+    /// Returns the last applied position, which is visible to readers but may not be durable yet.
     fn applied(&self) -> Applied;
 
     /// The index up to which the state is durable on this node: the log may be purged only up to here.
     fn durable_index(&self) -> u64;
 
-    /// Applies `entries` in order, atomically each, and answers each. On an error nothing later was applied and
-    /// the node must stop.
+    /// Applies `entries` in order, each atomically, and returns a result for each. After an error, no later entry is
+    /// applied and the node must stop.
     ///
     /// # Errors
-    /// Any [`Fault`]; the state may then be ahead of the store, and is of no use.
+    /// Any [`Fault`]. The in-memory state may then be ahead of the store, and must not be used.
     fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryAnswer>, Fault>;
 
     /// Makes the state durable and returns the durable index.
@@ -46,24 +44,24 @@ pub trait Machine: Send + Sync + 'static {
     /// [`Fault::Storage`].
     fn flush(&self) -> Result<u64, Fault>;
 
-    /// An image to send, with how far it goes, read from the image itself.
+    /// Creates a checkpoint to send as a snapshot. The applied position is read from the checkpoint itself.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`]; the state stays as it is.
     fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault>;
 
-    /// The latest digests, for other nodes to compare theirs with. From any task; never blocks.
+    /// Returns the latest state digests, for comparison with other nodes. Any task may call this, and it never blocks.
     fn digests(&self) -> Vec<Digest> {
         Vec::new()
     }
 
-    /// A place to receive an image.
+    /// Creates a staging area for receiving a snapshot.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     fn stage(&self) -> Result<Box<dyn Staging>, Fault>;
 
-    /// Replaces the whole state by a received image, and says how far it goes.
+    /// Replaces the whole state with a received snapshot, and returns its applied position.
     ///
     /// # Errors
     /// Any [`Fault`]; the old state is kept unless the new one is complete.

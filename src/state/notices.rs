@@ -1,12 +1,14 @@
-//! Notifications: executions that report on other executions, on a schedule, or on a circuit breaker.
+//! Creates notifications about executions, schedules and circuit breakers.
 //!
-//! Callers: whatever ends an execution, skips an occurrence or pauses a schedule; [`alarm`] and [`overdue`] report time that has
-//! passed. Invariants:
-//! 1. A notification is an ordinary execution with the event as its payload, created in the entry that caused the event. It has
-//!    no schedule and no notifications of its own.
-//! 2. Each destination gets at most one about a schedule and event within `at_most_every`; the next one counts those left out.
-//! 3. Without room for it (quotas, a queue closed to the tenant) it is left out. No command is rejected because of it.
-//! 4. `recovered` follows only a notification about a problem. The next problem after it is never suppressed.
+//! Invariants:
+//! 1. A notification is an ordinary execution with the event as its payload, created in the entry that caused the
+//!    event. It has no schedule and no notifications of its own.
+//! 2. Within `at_most_every`, each destination gets at most one notification per schedule and event. The next one says
+//!    how many were suppressed.
+//! 3. A notification is dropped if a quota is full or the tenant may not use the queue. This never causes a command to
+//!    be rejected.
+//! 4. `recovered` is sent only after a notification about a problem. The first problem after a recovery is never
+//!    suppressed.
 
 pub(crate) mod alarm;
 pub(crate) mod channels;
@@ -31,10 +33,11 @@ use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus, SkipReason
 /// Notifications go ahead of other work of their queue.
 pub(crate) const PRIORITY: u8 = 9;
 
-/// Reports the end of an execution. `memory` is that of its schedule, if there is one that knows it.
+/// Sends the notifications for a finished execution. `memory` is its schedule's record of sent notifications, if it has
+/// a schedule.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn of_end(
     context: &mut Context<'_>,
     done: &FinalExecution,
@@ -55,10 +58,11 @@ pub(crate) fn of_end(
     notify(context, &occasion, own, memory)
 }
 
-/// Reports nominal times that did not run, unless somebody wanted that.
+/// Notifies about scheduled times skipped because of an overlap, a misfire or a quota. Intended skips, such as pauses,
+/// are not reported.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn of_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -84,7 +88,7 @@ pub(crate) fn of_skip(
 /// Reports an event of a schedule.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn of_schedule(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -104,7 +108,7 @@ pub(crate) fn of_schedule(
 /// Reports that a circuit breaker has just engaged, or was released.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn of_brake(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -124,7 +128,8 @@ pub(crate) fn of_brake(
     notify(context, &occasion, own, Some(&mut brake.told))
 }
 
-/// Notifies the worker or URL of the subject's own settings, whose `memory` this is, and then the channels.
+/// Notifies the worker or URL in the subject's own settings, and then the channels. `memory` records earlier
+/// notifications to that worker or URL.
 fn notify(
     context: &mut Context<'_>,
     occasion: &Occasion<'_>,
@@ -151,7 +156,7 @@ fn notify(
     }
 }
 
-/// The event under which `notify` wants to hear about the occasion.
+/// Returns the first of the trigger's events that `notify` subscribes to and that applies now.
 fn choose(
     notify: &Notify,
     occasion: &Occasion<'_>,
@@ -159,7 +164,8 @@ fn choose(
     now: Timestamp,
 ) -> Option<NoticeEvent> {
     let applies = |event: &NoticeEvent| match (*event, occasion.news) {
-        // An early recovery waits for a later success, which limits the messages about a job that keeps changing.
+        // A recovery too soon after the last one waits for a later success. This limits notifications about a flapping
+        // job.
         (NoticeEvent::Recovered, _) => {
             memory.is_some_and(|sent| has_problem(sent) && !is_early(notify, sent, *event, now))
         }
@@ -179,7 +185,8 @@ fn is_early(notify: &Notify, memory: &Memory, event: NoticeEvent, now: Timestamp
     latest.is_some_and(|at| now < at.plus(notify.at_most_every))
 }
 
-/// Records a notification that is sent at `sent_at`, or left out. For one that is sent, returns how many were left out before it.
+/// Records a notification as sent at `sent_at`, or as suppressed if that is `None`. If sent, returns how many were
+/// suppressed since the previous one.
 fn record(memory: &mut Memory, event: NoticeEvent, sent_at: Option<Timestamp>) -> Option<u64> {
     if event == NoticeEvent::Recovered && sent_at.is_some() {
         memory.retain(|event, _| !is_problem(*event));
@@ -210,7 +217,7 @@ fn payload_now(
     ))
 }
 
-/// Creates a notification, for which [`has_room`] has found room.
+/// Creates a notification's execution. The caller must have checked [`can_enqueue`].
 fn enqueue(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -247,7 +254,7 @@ fn has_room(context: &Context<'_>, tenant: TenantNo, notify: &Notify) -> bool {
         && executions::room_for(context, tenant, queue, None).is_ok()
 }
 
-/// What a notice runs.
+/// Builds the job that delivers a notification.
 pub(crate) fn template(notify: &Notify, payload: Vec<u8>) -> JobTemplate {
     JobTemplate {
         kind: notify.kind.clone(),

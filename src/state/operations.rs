@@ -1,10 +1,9 @@
-//! Operations: bulk work, carried out in steps that the leader proposes.
+//! Applies bulk operations, in steps that the leader proposes. Each item of a step writes the same rows as the
+//! equivalent single command, and the operation's own row is in `meta`.
 //!
-//! Callers: [`crate::apply`]; whatever creates, tries or ends an execution tells [`note`]. Write budget of a step: what its items
-//! write, each as the same command of a person; the operation's own row is in `meta`.
 //! Invariants:
-//! 1. A step counts once: it is compared and swapped on the number of steps before it.
-//! 2. Where an item cannot be dealt with yet, the step ends in front of it: nothing is left out.
+//! 1. A step is applied at most once, by a compare-and-swap on the operation's step count.
+//! 2. If an item cannot be processed yet, the step stops before that item, so none is skipped.
 
 use crate::apply::{Apply, Verdict, separate};
 use crate::context::{Caller, Context};
@@ -23,7 +22,7 @@ use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::operation::{KEEP, KEPT_MAX, Operation, OperationState, Tally, UNDER_WAY_MAX};
 use punctual_model::policy::PauseInfo;
 
-/// Begins an operation.
+/// Starts a bulk operation.
 impl Apply for CreateOperation {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -58,7 +57,8 @@ impl Apply for CreateOperation {
             deletion: None,
         });
         let mut target = target(context, tenant, id)?;
-        // The audit record outlives the operation. In the target, the filter is covered by the hash chain.
+        // Put the filter in the audit record's target, where it outlives the operation and is covered by the hash
+        // chain.
         if context.has(feature::AUDITED_FILTERS) {
             target = format!("{target} {}", self.spec.summary());
         }
@@ -69,7 +69,7 @@ impl Apply for CreateOperation {
 
 type Operations = std::collections::BTreeMap<OperationId, Operation>;
 
-/// Whether a tenant may begin one more.
+/// Checks that the tenant may start another bulk operation.
 fn has_room(all: &Operations, tenant: TenantNo) -> Result<(), Refusal> {
     let under_way = |row: &&Operation| row.ended_at().is_none();
     let own = all.values().filter(under_way);
@@ -90,7 +90,8 @@ fn has_room(all: &Operations, tenant: TenantNo) -> Result<(), Refusal> {
     }
 }
 
-/// Forgets operations that ended [`KEEP`] ago, and beyond `most` the oldest ones that have ended.
+/// Deletes operations that ended at least [`KEEP`] ago. If there are more than `most` operations, also deletes the
+/// oldest ended ones.
 pub(super) fn forget_old(context: &mut Context<'_>, most: usize) {
     let excess = context.state.operations.len().saturating_sub(most);
     let is_old = |at: Timestamp| at.plus(KEEP) <= context.now;
@@ -138,7 +139,7 @@ impl Apply for SteerOperation {
             }
         };
         if self.to == Steer::Resume {
-            // Whoever resumes it has mended the cause: what failed before counts no more.
+            // Resuming implies that the cause is fixed, so earlier failures no longer count.
             row.resumed_from = row.executions;
             row.resumed_at = Some(context.now);
         }
@@ -162,7 +163,7 @@ fn pause(context: &Context<'_>, by: String, reason: Option<String>) -> Operation
     })
 }
 
-/// Carries out a piece of an operation.
+/// Applies one step of a bulk operation.
 impl Apply for StepOperation {
     fn weight(&self) -> usize {
         let chains = self.items.iter().filter_map(|item| match item {
@@ -249,13 +250,13 @@ fn body(item: &OperationItem) -> &dyn Apply {
     }
 }
 
-/// What a step came to.
+/// The result of applying the items of one step.
 #[derive(Default)]
 struct Dealt {
     done: u32,
     refused: u32,
     refusal: Option<Refusal>,
-    /// What the item behind `last` waits for.
+    /// The temporary rejection that blocked the item after `last`.
     waits_for: Option<Refusal>,
     last: Option<Vec<u8>>,
 }
@@ -279,7 +280,7 @@ fn deal_with(context: &mut Context<'_>, items: &[OperationItem]) -> Result<Dealt
     Ok(dealt)
 }
 
-/// Whether the same command may be carried out later although nobody changes what it names.
+/// Whether a rejection is temporary, so that the same command may succeed later.
 const fn passes(refusal: &Refusal) -> bool {
     matches!(
         refusal,
@@ -290,10 +291,11 @@ const fn passes(refusal: &Refusal) -> bool {
     )
 }
 
-/// Counts something about an execution that an operation made. One of which too many fail pauses itself.
+/// Updates the counters of the bulk operation that created an execution. Pauses the operation if too many of its
+/// executions fail.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn note(
     context: &mut Context<'_>,
     operation: Option<OperationId>,

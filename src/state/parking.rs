@@ -1,10 +1,12 @@
-//! Parked lines: what waits for a slot of its concurrency key.
+//! Manages parked executions, which wait for a free slot of their concurrency key, and promotes them to their ready
+//! queues.
 //!
-//! Callers: `state::admin` (a limit rises) and the commands that end a lease. Invariants:
-//! 1. Promoting too many is harmless (a grant that finds the key full parks it again); promoting none that may run while
-//!    slots are free would leave work standing.
-//! 2. What is held by something of its own waits there, in its ready line, and not in front of others at the key.
-//! 3. Slots are reserved only while the key has a live lease, so a reservation whose execution is gone ends by itself.
+//! Invariants:
+//! 1. While slots are free, a runnable execution must be promoted, or the key would stall. Promoting too many is
+//!    harmless, because a grant that finds the key full parks the execution again.
+//! 2. An execution blocked by its queue or kind waits in its ready queue, so that it does not block others with the
+//!    same key.
+//! 3. Slots are reserved only while the key has a live lease, so a reservation ends even if its execution is gone.
 
 use std::ops::ControlFlow;
 
@@ -31,11 +33,11 @@ impl Context<'_> {
     }
 }
 
-/// Executions that are held by something of their own and pass on to their lines for the sake of one slot.
+/// Maximum number of executions blocked by their queue or kind that are promoted while filling one slot.
 const HELD_MAX: u32 = 4;
 
-/// Whether all slots that an execution takes are free; the gates have looked for one. If not, they are reserved. One that takes
-/// more than there are runs alone.
+/// Whether all key slots that the execution needs are free; the grant conditions only check for one. If not, reserves
+/// them. An execution that needs more slots than the key's limit runs alone.
 pub(super) fn take_or_reserve(context: &mut Context<'_>, execution: &Execution) -> bool {
     let Some(key) = &execution.template.concurrency_key else {
         return true;
@@ -55,8 +57,8 @@ pub(super) fn take_or_reserve(context: &mut Context<'_>, execution: &Execution) 
     reserved == 0
 }
 
-/// Ends a reservation with the last lease of its key. Answers how many slots of `ended` are for parked work: none while they
-/// are reserved.
+/// Returns how many of an ended lease's slots parked executions may take, which is none during a reservation. The key's
+/// last lease also clears the reservation.
 pub(super) fn give_back(context: &mut Context<'_>, ended: &Lease) -> u32 {
     let Some(key) = &ended.concurrency_key else {
         return 0;
@@ -76,8 +78,8 @@ pub(super) fn give_back(context: &mut Context<'_>, ended: &Lease) -> u32 {
     0
 }
 
-/// Lets the first of a parked line that may run take `slots` that have come free. Called when a lease of the key ends, or
-/// when an execution that was offered leaves its line without one.
+/// Promotes the first runnable parked executions of a key into `slots` freed slots. Called when a lease ends, or when
+/// an execution leaves the ready queue without a lease.
 ///
 /// # Errors
 /// As [`promote_heads`].
@@ -89,16 +91,15 @@ pub(super) fn fill_slot(
 ) -> Result<(), Fault> {
     let wanted = context.free_slots(tenant, key).min(slots);
     if !promote_heads(context, tenant, key, (wanted, 1 + HELD_MAX))? {
-        // A command ends many leases, so the walk is short; the leader goes on with it.
+        // One command can end many leases, so only a few parked executions are examined. The leader promotes the rest.
         context.effects.push(Effect::ReviewAdmission);
     }
     Ok(())
 }
 
-/// Moves heads of a parked line to their ready lines, in the line's order, until `wanted` of them may run. One that is
-/// held by something of its own (a paused or full queue, a paused kind) goes too, so that it waits at what holds it and
-/// not in front of others; it counts only to `most`, the bound of all. Answers whether `wanted` was reached or nothing
-/// is left.
+/// Moves a key's parked executions to their ready queues, in order, until `wanted` runnable ones or `most` in total
+/// have moved. Executions blocked by their queue or kind move too, so that they do not block the rest. Returns whether
+/// `wanted` was reached or none remain parked.
 ///
 /// # Errors
 /// Any [`Fault`]; [`Fault::Invariant`] when a parked execution has no row.
@@ -131,7 +132,7 @@ pub(super) fn promote_heads(
     Ok(left == 0 || parked(context) == 0)
 }
 
-/// The first executions of a parked line.
+/// Returns the ids of the first `most` executions parked at a key.
 fn heads(
     context: &Context<'_>,
     tenant: TenantNo,

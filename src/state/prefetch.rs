@@ -1,9 +1,8 @@
-//! The rows that a batch will read.
+//! Collects the keys that a batch of commands will read, so that they can be fetched with one sorted read per column
+//! family.
 //!
-//! Purpose: apply fetches them with one sorted read a family, instead of one by one. Callers:
-//! [`crate::apply`], whose commands name their rows. Invariant: it is a hint. Apply reads what is missing here by itself
-//! (rows whose keys only other rows tell: the status of a finished execution's schedule, a stored
-//! body), and the outcome is the same.
+//! Invariant: prefetching is only a hint and never affects outcomes. Other rows are read on demand, such as a
+//! schedule's status or a large payload, whose keys come from other rows.
 
 use crate::apply::{self, NO_TENANT};
 use crate::resident::Resident;
@@ -35,27 +34,26 @@ pub(super) fn keys_of(state: &Resident, batch: &Batch) -> Vec<(Family, Vec<u8>)>
     rows.keys
 }
 
-/// Where commands name the rows that they read.
+/// Collects the keys of the rows that commands will read.
 pub(super) struct Rows<'a> {
-    /// The memory before the entry.
+    /// The in-memory state before the entry is applied.
     pub(super) state: &'a Resident,
     keys: Vec<(Family, Vec<u8>)>,
 }
 
 impl Rows<'_> {
-    /// Any row.
     pub(super) fn add(&mut self, family: Family, key: Vec<u8>) {
         self.keys.push((family, key));
     }
 
-    /// An open execution; nothing when there is no such tenant.
+    /// Adds an open execution's row. Does nothing if the tenant does not exist.
     pub(super) fn execution(&mut self, tenant: impl Into<Option<TenantNo>>, id: &ExecutionId) {
         if let Some(tenant) = tenant.into() {
             self.add(Family::Live, keys::execution(tenant, id));
         }
     }
 
-    /// A schedule with its status; nothing when there is no such tenant.
+    /// Adds a schedule's definition and status rows. Does nothing if the tenant does not exist.
     pub(super) fn schedule(&mut self, tenant: Option<TenantNo>, id: &ScheduleId) {
         if let Some(tenant) = tenant {
             self.add(Family::Live, keys::schedule(tenant, id));

@@ -1,7 +1,7 @@
-//! Quotas: whether there is room for one more execution, and each tenant's share of the cluster's limits.
+//! Checks quotas: whether another execution may be created, and whether a tenant is within its share of the cluster's
+//! limits.
 //!
-//! Callers: the commands that add rows; `api` predicts with it what the next occurrence of a schedule will meet.
-//! Invariant: looks at memory only.
+//! Invariant: the checks read only the in-memory state.
 
 use crate::gates::{Gate, Subject};
 use crate::resident::Resident;
@@ -13,8 +13,8 @@ use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::queue::KeyState;
 
-/// Whether the tenant may create one more execution in the queue (`None`: one that does not exist yet). `leaving` is an open one
-/// of the tenant that goes first.
+/// Checks that the tenant may create another execution in `queue`, which is `None` if the queue does not exist yet.
+/// `leaving` is an open execution that will be replaced, and so is not counted.
 ///
 /// # Errors
 /// [`Refusal::QueueNotAllowed`]; [`Refusal::QuotaExceeded`] for `open_executions_max` and `max_pending`.
@@ -54,7 +54,7 @@ pub fn room_for(
     Ok(())
 }
 
-/// Whether one more fits below a bound.
+/// Checks that `current` is below `limit`, so that one more item fits.
 pub(super) fn within(quota: Quota, limit: u64, current: u64) -> Result<(), Refusal> {
     if current < limit {
         return Ok(());
@@ -66,7 +66,7 @@ pub(super) fn within(quota: Quota, limit: u64, current: u64) -> Result<(), Refus
     })
 }
 
-/// Whether tenants have shares of the cluster's limits. A cluster with one tenant keeps the whole limit for it.
+/// Whether each tenant is restricted to a share of the cluster's limits. A sole tenant may use the whole limit.
 pub(super) fn has_shares(state: &Resident) -> bool {
     state.cluster.has(feature::TENANT_SHARES) && state.tenants.len() > 1
 }
@@ -100,14 +100,14 @@ pub(super) fn room_for_key(state: &Resident, tenant: TenantNo, key: &str) -> Res
     }
     let is_set =
         |row: &KeyState| row.max_leased.is_some() || row.rate.is_some() || row.paused.is_some();
-    // Below half of the limit no tenant is near its share, and counting takes time.
+    // Skip the slow per-tenant count below half of the limit, where no tenant can exceed its share.
     if present.is_some_and(is_set) || total < KEYS.max / 2 {
         return Ok(());
     }
     let next = TenantNo(tenant.0.saturating_add(1));
     let before = state.keys.range(..(tenant, String::new()));
     let (mut own, mut others) = (total, 0);
-    // Parked work has rows too, without any limit on their number. They count only against their own tenant.
+    // Keys with parked executions also have rows, in unlimited number. Those rows count only against their own tenant.
     for (_, row) in before.chain(state.keys.range((next, String::new())..)) {
         own -= 1;
         others += u64::from(is_set(row));

@@ -1,7 +1,6 @@
-//! Reads of the state at one entry.
+//! Provides typed point reads of the in-memory state and the store, for the API and the leader.
 //!
-//! Purpose: typed point reads over memory and store, shared by `api` and `leader`. Callers: those two.
-//! Invariant: everything read through one [`Reader`] belongs to the same applied entry.
+//! Invariant: all reads through one [`StateReader`] see the state after the same log entry.
 
 mod groups;
 pub mod lists;
@@ -28,19 +27,19 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Direction, Family, KeyRange, View, due, keys, value};
 
-/// A row of a line: its time there, whose it is, its value.
+/// A row of a ready queue or parked list: the time it was queued, the execution's id, and the encoded value.
 type InLine = (Timestamp, ExecutionId, Vec<u8>);
 
-/// Lines whose head is read for the oldest time in them.
+/// Maximum number of tenant and priority combinations read to find a queue's oldest ready execution.
 const HEADS_READ: usize = 1_000;
 
-/// See the module. Dereferences to the memory.
+/// Reads a consistent view of the state. It holds the read lock on the in-memory state, and dereferences to that state.
 pub struct Reader<'a> {
     resident: Held<'a>,
     store: &'a dyn View,
 }
 
-/// An execution, wherever it is.
+/// An execution read from the store, either open or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// Open, with its live lease if it has one.
@@ -57,7 +56,7 @@ impl Found {
         }
     }
 
-    /// The state that a reader is told.
+    /// The execution's state as shown to clients, which is `Leased` while it has a live lease.
     #[must_use]
     pub fn state(&self) -> ExecutionState {
         match self {
@@ -67,7 +66,7 @@ impl Found {
         }
     }
 
-    /// The state that an open execution had at log time `at`, as far as its kept attempts tell.
+    /// Reconstructs an open execution's state at log time `at` from its retained attempts.
     #[must_use]
     pub fn state_at(&self, at: Timestamp) -> ExecutionState {
         let row = self.execution();
@@ -97,7 +96,6 @@ impl Deref for Reader<'_> {
 }
 
 impl<'a> Reader<'a> {
-    /// Over a locked memory and its store.
     #[must_use]
     pub fn new(resident: Held<'a>, store: &'a dyn View) -> Self {
         Self { resident, store }
@@ -109,13 +107,13 @@ impl<'a> Reader<'a> {
         self.resident.applied.now
     }
 
-    /// Token of the last applied entry: what `X-Log-Index` and `min_index` speak of.
+    /// Log index of the last applied entry, as used by `X-Log-Index` and `min_index`.
     #[must_use]
     pub fn token(&self) -> u64 {
         token_of(&self.resident)
     }
 
-    /// Plans, managed resources and policies.
+    /// Returns a reader for plans, managed resources and policies.
     #[must_use]
     pub fn registry(&self) -> crate::control::Registry<'_> {
         crate::control::Registry(self.store)
@@ -124,7 +122,7 @@ impl<'a> Reader<'a> {
     /// A schedule with its status.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn schedule(
         &self,
         tenant: TenantNo,
@@ -138,10 +136,10 @@ impl<'a> Reader<'a> {
         Ok(Some((schedule, status)))
     }
 
-    /// An earlier definition of a schedule; `None` when it is not among the last ones that are kept.
+    /// Reads an earlier definition of a schedule. Returns `None` if that generation is no longer retained.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn former_schedule(
         &self,
         present: &Schedule,
@@ -152,20 +150,20 @@ impl<'a> Reader<'a> {
         read(self.store, Family::Live, &row)
     }
 
-    /// How many schedules name a calendar.
+    /// Number of schedules that use a calendar.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn calendar_use(&self, tenant: TenantNo, name: &str) -> Result<u64, Fault> {
         let row: Option<CalendarUse> =
             read(self.store, Family::Meta, &keys::calendar_use(tenant, name))?;
         Ok(row.unwrap_or_default().schedules)
     }
 
-    /// An execution, open or final.
+    /// Reads an open or finished execution.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn execution(&self, tenant: TenantNo, id: &ExecutionId) -> Result<Option<Found>, Fault> {
         let open: Option<Execution> = read(self.store, Family::Live, &keys::execution(tenant, id))?;
         if let Some(execution) = open {
@@ -185,7 +183,7 @@ impl<'a> Reader<'a> {
     /// The last lines of an attempt's log (`None`: the latest attempt), as plain text. Empty if there is no such log.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn log_tail(
         &self,
         tenant: TenantNo,
@@ -202,7 +200,7 @@ impl<'a> Reader<'a> {
     /// The open execution that holds a unique key, and the one that waits for it.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn unique_holders(&self, tenant: TenantNo, key: &str) -> Result<Vec<ExecutionId>, Fault> {
         let found: Option<UniqueHolder> =
             read(self.store, Family::Keys, &keys::unique(tenant, key))?;
@@ -210,10 +208,10 @@ impl<'a> Reader<'a> {
         Ok(found.into_iter().flat_map(both).collect())
     }
 
-    /// The highest priority in a ready line.
+    /// Returns the highest priority among a tenant's ready executions in a queue.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn top_priority(&self, queue: QueueNo, tenant: TenantNo) -> Result<Option<u8>, Fault> {
         let prefix = keys::ready_line(queue, tenant);
         let (range, mut first) = (KeyRange::prefix(&prefix), None);
@@ -225,10 +223,10 @@ impl<'a> Reader<'a> {
         Ok(first.map(|(priority, ..)| priority))
     }
 
-    /// The stored answer under an idempotency key, if it is still kept, and until when it is.
+    /// Returns the outcome stored under an idempotency key, and the time at which it expires.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn answer(
         &self,
         tenant: TenantNo,
@@ -244,11 +242,11 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// The earliest time in the ready lines of a queue, over the first [`HEADS_READ`] of them: one seek a tenant and
-    /// priority.
+    /// Returns when a queue's oldest ready execution was queued. Makes one seek per tenant and priority, up to
+    /// [`HEADS_READ`] seeks.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn oldest_ready(&self, queue: QueueNo) -> Result<Option<Timestamp>, Fault> {
         let waiting = self.lines_of(queue).filter(|(_, counts)| counts.ready > 0);
         let lines = waiting.flat_map(|(tenant, _)| {
@@ -272,15 +270,17 @@ impl<'a> Reader<'a> {
         Ok(oldest)
     }
 
-    /// The next time after `now` in the due index. One seek a shard of every level, so it is for the development clock only.
+    /// Returns the next time after `now` in the due index. This seeks in every shard of every level, so use it only for
+    /// the development clock.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn next_due_after(&self, now: Timestamp) -> Result<Option<Timestamp>, Fault> {
         let mut next = None;
         for level in Level::ALL {
             let mut from = now.plus(Millis(1));
-            // Sorted by bucket, shard and time: the first of a bucket is that of one of its shards.
+            // Keys sort by bucket, shard and time, so a bucket's earliest entry is the first entry of one of its
+            // shards.
             loop {
                 let bucket = level.bucket(from);
                 let mut first = None;
@@ -307,7 +307,7 @@ impl<'a> Reader<'a> {
         Ok(next)
     }
 
-    /// When the next bucket behind that of `at` begins that holds something.
+    /// Returns the start of the first non-empty bucket after the one that contains `at`.
     fn next_bucket(&self, level: Level, at: Timestamp) -> Result<Option<Timestamp>, Fault> {
         let later = KeyRange::new(
             due::bucket_start(level.bucket(at).saturating_add(1)),
@@ -328,10 +328,10 @@ impl<'a> Reader<'a> {
         Ok(first)
     }
 
-    /// What stands first in a ready line, each with its time there: at most `max` of them.
+    /// Returns the first `max` entries of a tenant's ready queue, each with the time it was queued.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn head_of_line(
         &self,
         queue: QueueNo,
@@ -344,10 +344,11 @@ impl<'a> Reader<'a> {
         decoded.collect()
     }
 
-    /// What is parked first at a concurrency key, of whatever queue, each with its time there: at most `max` of them.
+    /// Returns the first `max` executions parked at a concurrency key, from any queue, each with the time it was
+    /// queued.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn head_of_parked(
         &self,
         tenant: TenantNo,
@@ -364,7 +365,7 @@ impl<'a> Reader<'a> {
         Ok(found)
     }
 
-    /// The first rows of a line.
+    /// Reads the first `max` rows of a ready queue or parked list.
     fn head(&self, prefix: &[u8], max: usize) -> Result<Vec<InLine>, Fault> {
         let mut rows = Vec::new();
         let range = KeyRange::prefix(prefix);

@@ -1,12 +1,11 @@
-//! A second implementation of the state machine, for tests only.
+//! Implements the state machine a second time, as a simple reference model for tests. It keeps whole objects in maps
+//! and computes counts by scanning. The differential test ([`tests`]) gives both implementations the same random
+//! command sequences, and compares outcomes and stored rows after each entry.
 //!
-//! It was written with knowledge of the first, so it finds slips, not wrong rules. It models chains, batches and hosts up to
-//! feature level 3. `jepsen/promises` checks the rules themselves.
-//!
-//! Purpose: say again, in the plainest way, what every command does: maps of whole objects, counts by looking, time-outs
-//! by arithmetic of its own. It shares nothing with apply but the public types of commands and rows. The differential
-//! test ([`tests`]) feeds both the same random histories and compares outcomes and every stored row after each entry.
-//! Callers: its tests. Where the two differ, the contract (`command`, `model`) says who is wrong.
+//! The model was written with knowledge of the real implementation and shares some of its code, such as notification
+//! payloads, error signatures and methods of the row types. So it finds coding mistakes, not wrong rules;
+//! `jepsen/promises` checks the rules. It models chains, batches and hosts up to feature level 3. If the
+//! implementations differ, the documentation in the `model` crate decides which is wrong.
 
 mod admin;
 mod almanac;
@@ -82,14 +81,15 @@ type Answer = Result<Outcome, Refusal>;
 /// Milliseconds between the earliest instant and the epoch.
 const BEFORE_EPOCH: i64 = 2_208_988_800_000;
 const HOUR: i64 = 3_600_000;
-/// Hours that each retention class keeps.
+/// Retention period of each class, in hours.
 const CLASS_HOURS: [i64; 10] = [1, 6, 24, 72, 168, 336, 720, 2_160, 4_320, 9_600];
-/// Classes of the defaults: succeeded 3 d, other ends 30 d, dead letters and audit 90 d.
+/// The default retention classes: 3 days for successes, 90 days for dead letters and audit records, and 30 days
+/// otherwise.
 const DAYS_3: u8 = 3;
 const DAYS_30: u8 = 6;
 const DAYS_90: u8 = 7;
 
-/// A schedule with everything of it.
+/// A schedule with its status and earlier definitions.
 #[derive(Clone, Debug)]
 struct Planned {
     row: Schedule,
@@ -97,13 +97,13 @@ struct Planned {
     former: BTreeMap<u64, Schedule>,
 }
 
-/// An open execution with everything of it.
+/// An open execution with its lease and large payload.
 #[derive(Clone, Debug)]
 struct Open {
-    /// As it is stored, payload apart when it is large.
+    /// The row as stored. A large payload is in `body` instead.
     row: Execution,
     lease: Option<Lease>,
-    /// A payload over a kibibyte.
+    /// The payload, if it is larger than 1 KiB.
     body: Option<Vec<u8>>,
 }
 
@@ -123,16 +123,16 @@ enum Record {
     Final(Box<FinalExecution>),
     Ledger(LedgerRow),
     Audit(AuditRecord),
-    /// How many dead letters a group counts; in that of the others also how many groups there are.
+    /// A group's number of dead letters and, for the overflow group, the number of groups.
     Group(u64, u32),
     /// Action and target of each event of an entry, sorted.
     Events(Vec<(String, String)>),
-    /// The number of a link, and how many records it has.
+    /// An audit chain link's sequence number and record count.
     Link(u64, usize),
     DeletedTenant(TenantId),
 }
 
-/// Who wants the present command.
+/// The sender of the current command.
 #[derive(Clone, Debug, Default)]
 struct Caller {
     actor: Actor,
@@ -141,17 +141,17 @@ struct Caller {
     received_at: Timestamp,
 }
 
-/// Where a chosen id leads: fingerprint, and the history row once final.
+/// The record for a client-chosen id: the submission's fingerprint and, once finished, its history bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Chosen {
     fingerprint: u64,
     history: Option<(u8, u32)>,
 }
 
-/// Named by tenant number and name.
+/// A map keyed by tenant number and name.
 type Named<T> = BTreeMap<(u32, String), T>;
 
-/// The whole state.
+/// The reference model's complete state.
 struct Model {
     now: Timestamp,
     cluster: ClusterState,
@@ -177,14 +177,14 @@ struct Model {
     trails: trails::Trails,
     logs: logs::Logs,
     operations: BTreeMap<OperationId, Operation>,
-    /// The one whose step is carried out.
+    /// The bulk operation whose step is being applied.
     operation: Option<OperationId>,
     answers: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
     token: u64,
     place: u32,
     slot: u32,
     caller: Caller,
-    /// Ids granted by the present entry.
+    /// Ids of the executions that the current entry has leased.
     granted: Vec<String>,
 }
 
@@ -356,7 +356,7 @@ impl Model {
         }
     }
 
-    /// The tenant under which an idempotency answer is kept; 0 for none.
+    /// The tenant under which the command's idempotency record is stored, or 0 for none.
     fn scope(&self, command: &Command) -> u32 {
         let name = match command {
             Command::Admin(AdminCommand::PutKey(c)) => &c.tenant,
@@ -476,7 +476,7 @@ impl Model {
         self.history.insert(key, Record::Audit(record));
     }
 
-    /// Whether rows of this bucket are still there.
+    /// Whether this history bucket has not expired yet.
     fn is_kept(&self, class: u8, bucket: u32) -> bool {
         bucket >= self.cluster.history_from[usize::from(class)]
     }
@@ -490,7 +490,7 @@ impl Model {
     }
 }
 
-/// What a write demands of the present revision.
+/// Checks a write's precondition against the current revision.
 fn demand(expect: Expect, current: Option<Revision>) -> Result<(), Refusal> {
     match expect {
         Expect::Any => Ok(()),
@@ -514,7 +514,7 @@ fn half_days(at: Timestamp) -> u32 {
     u32::try_from(since_start(at) / (12 * HOUR)).expect("fits")
 }
 
-/// The bucket of `at` in a retention class: a thirtieth of its span.
+/// Returns the bucket that contains `at`. Each bucket covers a thirtieth of its class's retention period.
 fn class_bucket(class: u8, at: Timestamp) -> u32 {
     let width = CLASS_HOURS[usize::from(class)] * HOUR / 30;
     u32::try_from(since_start(at) / width).expect("fits")
@@ -541,7 +541,7 @@ fn history_key(class: u8, bucket: u32, tenant: u32, tag: u8) -> Vec<u8> {
     key
 }
 
-/// Where an event that is due at `at` stands in the index when it is put there at `now`.
+/// Returns the due index key for a timer that is set at `now` and is due at `at`.
 fn timer(now: Timestamp, at: Timestamp) -> DueKey {
     let at = at.max(now);
     let hours = |n: i64| now.millis() + n * HOUR >= at.millis();

@@ -1,9 +1,8 @@
-//! The replica: memory and store together, driven by Raft, read by everybody.
+//! Holds one node's copy of the replicated state, in memory and in the store. It implements [`ReplicatedStateMachine`]
+//! for Raft, returns outcomes to the proposer, sends effects to the leader, and serves reads.
 //!
-//! Purpose: implements [`Machine`] over a [`StateStore`] and a [`Resident`]; hands outcomes to the proposer and effects
-//! to the leader. Callers: `raft` (apply), `leader`, `api`, `node` (reads, flush).
 //! Invariants:
-//! 1. Memory and store change together under the write lock, so a [`Reader`] sees both at one entry.
+//! 1. Memory and store change together under the write lock, so a [`StateReader`] sees both at the same entry.
 //! 2. Effects are delivered after the entry is in the store.
 
 use std::sync::Arc;
@@ -29,23 +28,23 @@ use punctual_model::queue::QueueDefaults;
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::{Checkpoint, Family, Staging, StateStore, View, WriteBatch, keys, value};
 
-/// What the proposer gets for a batch, inside [`EntryAnswer`].
+/// The result of a batch of commands, which the proposer receives inside [`EntryResult`].
 #[derive(Debug)]
 pub struct BatchAnswer {
     /// Log index of the entry plus the index base.
     pub token: u64,
-    /// Replicated time after it.
+    /// Log time after the entry.
     pub now: Timestamp,
-    /// By position of the command.
+    /// One outcome for each command, in command order.
     pub outcomes: Vec<Outcome>,
 }
 
-/// Takes effects after the entry that caused them is in the store. Called on the apply thread: it must not block.
+/// Receives effects after their log entry is in the store. It is called on the apply thread, and must not block.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Effects of the entry at this place. May be dropped: they are hints.
+    /// Delivers the effects of one log entry. They are only hints, so the sink may drop them.
     fn deliver(&self, entry: Position, effects: Vec<Effect>);
 
-    /// The whole state was replaced by a snapshot: everything volatile is stale.
+    /// Reports that a snapshot has replaced the whole state, so everything cached from the old state is stale.
     fn replaced(&self);
 }
 
@@ -64,20 +63,20 @@ pub struct Replica {
     resident: RwLock<Resident>,
     sink: RwLock<Arc<dyn EffectSink>>,
     durable: AtomicU64,
-    /// Whether any queue has defaults: without one a submission need not wait for apply to learn that.
+    /// Whether any queue has defaults. If none has, submissions need not wait for the state lock to look them up.
     has_defaults: AtomicBool,
     unflushed_weight: AtomicU64,
     /// The log time of the last applied entry, for readers that must not wait for apply.
     applied_time: AtomicI64,
-    /// Whoever runs the node calls [`Digests::step`].
+    /// The state digests. The node must call [`Digests::step`] regularly to compute them.
     pub digests: Digests,
 }
 
 impl Replica {
-    /// Opens the state in `store`. What the store holds at this moment counts as durable (it was just opened).
+    /// Loads the state from `store`. The store was just opened, so its contents count as durable.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// Any [`Fault`] from reading or decoding.
     pub fn open(store: Arc<dyn StateStore>) -> Result<Self, Fault> {
         let resident = Resident::load(store.as_ref() as &dyn View)?;
         let durable = resident.applied.position.map_or(0, |p| p.index);
@@ -112,20 +111,21 @@ impl Replica {
             .store(resident.applied.now.millis(), Ordering::Release);
     }
 
-    /// Reads memory and store at one entry. Apply waits while the reader lives: hold it for point reads only.
+    /// Returns a consistent reader of memory and store. It blocks entries from being applied, so use it only for point
+    /// reads.
     #[must_use]
     #[track_caller]
     pub fn read(&self) -> Reader<'_> {
         Reader::new(self.resident(), self.store.as_ref() as &dyn View)
     }
 
-    /// The memory alone.
+    /// Locks the in-memory state for reading.
     #[track_caller]
     pub fn resident(&self) -> Held<'_> {
         Held::take(&self.resident)
     }
 
-    /// A consistent store view with its log time and applied token, for scans. Cheap.
+    /// Takes a cheap snapshot of the store for scans, and returns it with its log time and log index.
     #[must_use]
     #[track_caller]
     pub fn view(&self) -> (Arc<dyn View>, Timestamp, u64) {
@@ -134,7 +134,7 @@ impl Replica {
         (self.store.snapshot(), resident.applied.now, token)
     }
 
-    /// What work of a queue gets where it says nothing.
+    /// Returns a queue's default job settings, if it has any.
     #[must_use]
     #[track_caller]
     pub fn defaults_of(&self, queue: &str) -> Option<Box<QueueDefaults>> {
@@ -156,17 +156,18 @@ impl Replica {
         self.unflushed_weight.load(Ordering::Relaxed)
     }
 
-    /// The store, for figures and file clean-up.
+    /// The store, for metrics and file cleanup.
     #[must_use]
     pub fn store(&self) -> &Arc<dyn StateStore> {
         &self.store
     }
 
-    /// A copy of the state as it is now, to try commands on. Memory is read from the store again, away from the async
-    /// threads, please: copying it would keep apply waiting (some 13 ms with 10,000 live leases).
+    /// Creates a temporary copy of the current state for a dry run. This reads from disk, so do not call it on an async
+    /// thread. Cloning the in-memory state instead would block the state machine, for about 13 ms with 10,000 live
+    /// leases.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// Any [`Fault`] from reading or decoding.
     pub fn rehearsal(&self) -> Result<Rehearsal, Fault> {
         let view = self.store.snapshot();
         Ok(Rehearsal::new(Resident::load(view.as_ref())?, view))
@@ -220,7 +221,8 @@ impl Replica {
     }
 }
 
-/// Applies an entry without commands. As after [`apply_batch`], the node must stop if the answer cannot be written.
+/// Applies a blank or membership entry. As with [`apply_batch`], the node must stop if the returned batch cannot be
+/// written.
 pub(crate) fn bare_entry(
     resident: &mut Resident,
     position: Position,
@@ -253,7 +255,7 @@ fn check_order(resident: &Resident, position: Position) -> Result<(), Fault> {
     }
 }
 
-/// Token of the last applied entry: log index plus index base.
+/// The public log index of the last applied entry: the Raft index plus the index base.
 #[must_use]
 pub fn token_of(resident: &Resident) -> u64 {
     let index = resident.applied.position.map_or(0, |p| p.index);
@@ -282,7 +284,7 @@ impl Machine for Replica {
         if !planted("purge_before_flush") {
             self.store.flush()?;
         }
-        // An install may have moved it further meanwhile.
+        // Installing a snapshot may have advanced the durable index in the meantime.
         Ok(self.durable.fetch_max(index, Ordering::AcqRel).max(index))
     }
 

@@ -1,10 +1,9 @@
-//! What workers say of their leases: renew, log, complete, fail, release.
+//! Applies workers' reports on their leases: renewals, log output, completions, failures and releases.
 //!
-//! Callers: [`crate::apply`]. Invariants:
-//! 1. A word counts only for the live lease of exactly this execution, attempt, token and worker,
-//!    and only if the leader received it before the lease's effective end, whether or not anything
-//!    has ended it since.
-//! 2. A refused word changes nothing. A repeated one that was accepted answers as the first time.
+//! Invariants:
+//! 1. A report is accepted only if it matches a live lease's execution, attempt, fencing token and worker. The leader
+//!    must have received it before the lease's deadline, even if the expiry has not been applied yet.
+//! 2. A rejected report changes nothing. Repeating an accepted report returns the original result.
 
 mod repeats;
 
@@ -24,7 +23,7 @@ use punctual_model::execution::{AttemptOutcome, ExecutionState, NOTE_MAX};
 use punctual_model::lease::Lease;
 use punctual_store::{Family, keys, value};
 
-/// Judges each item.
+/// Applies each report independently, and returns the results in order.
 impl Apply for ReportLeases {
     fn weight(&self) -> usize {
         self.items.len()
@@ -57,7 +56,7 @@ impl Apply for ReportLeases {
     }
 }
 
-/// What judging needs of a live lease.
+/// The fields of a live lease that are needed to apply a report.
 struct Live {
     place: LeaseKey,
     ends: (Timestamp, AttemptOutcome),
@@ -80,7 +79,7 @@ fn find(context: &Context<'_>, worker: &WorkerId, item: &ReportItem) -> Option<L
     })
 }
 
-/// The word of a `lease_lost` for an attempt that ended so.
+/// The `lease_lost` reason for an attempt that ended with `outcome`.
 const fn lost_by(outcome: AttemptOutcome) -> LostReason {
     match outcome {
         AttemptOutcome::Succeeded => LostReason::Succeeded,
@@ -115,8 +114,8 @@ fn judge(context: &mut Context<'_>, live: &Live, item: &ReportItem) -> Result<Re
     Ok(accepted(after, live.cancel_requested))
 }
 
-/// Moves the deadline to `received_at` plus the length asked for (an earlier deadline only when a
-/// shorter length is asked for), confirms the start, keeps the progress.
+/// Renews a lease until `received_at` plus the requested duration, confirms its start, and saves the progress. The
+/// deadline moves earlier only if a shorter duration is requested.
 fn extend(
     context: &mut Context<'_>,
     place: &LeaseKey,
@@ -163,7 +162,7 @@ fn extend(
     Ok(answer)
 }
 
-/// How the lease ends by a worker's word; `fatal` are the error types that are never retried.
+/// Converts a worker's report to the end of its lease. `fatal` lists the error types that are never retried.
 fn end_of(action: &ReportAction, fatal: &[String]) -> End {
     match action {
         ReportAction::Fail {

@@ -1,12 +1,12 @@
-//! What every node holds in memory: tenants, queues, limits, counts and live leases.
+//! Holds the state that every node keeps in memory, such as tenants, queues, limits, counts and live leases, so that
+//! checking them needs no disk reads. It is loaded from the store at startup and after installing a snapshot. Each
+//! changed row is written back once per log entry.
 //!
-//! Purpose: admission and apply decide without reading the disk. Rebuilt from the store at start and after a snapshot
-//! install; written through by apply (each changed row once an entry). Callers: `state`, `leader`, `api` (reads).
 //! Invariants:
-//! 1. It equals what [`Resident::load`] would read from the store after the same entry.
-//! 2. Derived indexes (`key_leased`, `claims`, `held`) follow from `leases` alone and change only in
-//!    [`Resident::insert_lease`] and [`Resident::remove_lease`]; `queue_totals` follows from `counts` and changes only
-//!    where an execution is counted; `token_marks` follows from `tokens`.
+//! 1. The state equals what [`MemoryState::load`] would read from the store after the same entry.
+//! 2. `key_leased`, `claims` and `leases_by_worker` are derived from `leases`, and change only in
+//!    [`MemoryState::insert_lease`] and [`MemoryState::remove_lease`]. `queue_totals` is derived from `counts` and
+//!    changes with it. `tokens_by_hash` is derived from `tokens`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -43,54 +43,53 @@ use punctual_store::{Direction, Family, KeyRange, View};
 /// Sums over the tenants of a queue, for limits that concern the whole queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueTotals {
-    /// Waiting, ready and parked: what `max_pending` bounds. Backing off is not: admitted work is never refused.
+    /// Number of waiting, ready and parked executions, which `max_pending` limits. Executions in backoff are excluded,
+    /// because retries are never rejected.
     pub pending: u64,
-    /// Live leases: what `max_leased` bounds.
+    /// Number of live leases, which `max_leased` limits.
     pub leased: u64,
 }
 
-/// A live lease's place: execution first, so that a worker's call finds it without the tenant.
+/// The key of a live lease. The execution id comes first, because workers' requests do not name the tenant.
 pub type LeaseKey = (ExecutionId, TenantNo);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resident {
-    /// Last entry and replicated time.
+    /// The position and log time of the last applied entry.
     pub applied: AppliedRow,
-    /// Membership with the position of its entry, as raft's own bytes.
+    /// The encoded Raft membership, with the position of its log entry.
     pub membership: Option<(Position, Bytes)>,
     pub cluster: ClusterState,
     pub feed: FeedState,
-    /// Shared, so that planning need not hold the memory.
+    /// Calendars and time zone data. They are shared, so that planning need not hold the state lock.
     pub almanac: Arc<Almanac>,
-    /// Tenants by number.
     pub tenants: BTreeMap<TenantNo, Tenant>,
-    /// Numbers by name.
+    /// Tenant numbers by name.
     pub tenant_numbers: BTreeMap<TenantId, TenantNo>,
-    /// What each tenant uses.
+    /// Each tenant's usage of its quotas.
     pub usage: BTreeMap<TenantNo, TenantUsage>,
-    /// Queues by number.
     pub queues: BTreeMap<QueueNo, Queue>,
-    /// Numbers by name.
+    /// Queue numbers by name.
     pub queue_numbers: BTreeMap<QueueId, QueueNo>,
     /// Names of queues that were deleted, by number.
     pub deleted_queues: BTreeMap<QueueNo, DeletedQueue>,
-    /// Tokens by name.
+    /// API tokens by name.
     pub tokens: BTreeMap<TokenId, Token>,
-    /// Operations, under way and ended, in order of creation.
+    /// Running and ended bulk operations, in order of creation.
     pub operations: BTreeMap<OperationId, Operation>,
-    /// Brakes, released ones too.
+    /// All configured circuit breakers, including released ones.
     pub brakes: BTreeMap<BrakeScope, Brake>,
     /// Channels by tenant and name.
     pub channels: BTreeMap<ChannelKey, Channel>,
-    /// By tenant and parent, the schedules that run after it.
+    /// The schedules that run after each parent, keyed by tenant and parent.
     pub followers: BTreeMap<(TenantNo, ScheduleId), Followers>,
-    /// Derived: tokens by the beginning of the hash of each of their secrets.
+    /// Derived: API tokens by the first eight bytes of each secret's hash.
     pub token_marks: BTreeMap<u64, TokenId>,
-    /// Counts by line.
+    /// Execution and schedule counts by queue and tenant.
     pub counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
-    /// Concurrency keys with a limit or with something parked.
+    /// Concurrency keys that have a limit, a pause or parked executions.
     pub keys: BTreeMap<(TenantNo, String), KeyState>,
-    /// Throttles and ramps; some may be over.
+    /// Throttles and ramps, including expired ones that have not been removed yet.
     pub throttles: BTreeMap<PauseScope, Throttle>,
     /// Derived: queues that have `defaults`.
     pub with_defaults: BTreeSet<QueueNo>,
@@ -102,18 +101,18 @@ pub struct Resident {
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
     /// Derived: slots in use by concurrency key.
     pub key_leased: BTreeMap<(TenantNo, String), u32>,
-    /// Derived: live leases by the claim that got them.
+    /// Derived: live leases by the worker and request id of the claim that was granted them.
     pub claims: BTreeMap<(WorkerId, String), BTreeSet<LeaseKey>>,
     /// Derived: live leases by worker.
     pub held: BTreeMap<WorkerId, BTreeSet<LeaseKey>>,
 }
 
 impl Resident {
-    /// Reads everything from `view`. An empty store gives the state before the first entry, with tenant and queue
-    /// `default` in memory (written by the first entry that changes them).
+    /// Loads the in-memory state from `view`. An empty store gives the initial state. The `default` tenant and queue
+    /// exist only in memory until an entry changes them.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding; [`Fault::UnknownFormat`] of a cluster that is too new for this build.
+    /// Any [`Fault`] from reading or decoding; [`Fault::UnknownFormat`] if the cluster is too new for this build.
     pub fn load(view: &dyn View) -> Result<Self, Fault> {
         let mut state = Self {
             applied: read(view, Family::Meta, keys::APPLIED)?.unwrap_or_default(),
@@ -196,7 +195,7 @@ impl Resident {
         })
     }
 
-    /// Tenant and queue `default` exist in every state.
+    /// Adds the built-in `default` tenant and queue if they are not stored.
     fn ensure_defaults(&mut self) {
         if !self.tenants.contains_key(&TenantNo::DEFAULT) {
             let row = Tenant {
@@ -249,7 +248,7 @@ impl Resident {
         }
     }
 
-    /// Adds or replaces a token, derived index included.
+    /// Adds or replaces a token, and updates the index of secret hashes.
     pub fn insert_token(&mut self, row: Token) {
         self.remove_token(&row.id);
         for secret in &row.spec.secrets {
@@ -258,7 +257,7 @@ impl Resident {
         self.tokens.insert(row.id.clone(), row);
     }
 
-    /// Removes a token, derived index included.
+    /// Removes a token and its entries in the index of secret hashes.
     pub fn remove_token(&mut self, id: &TokenId) -> Option<Token> {
         let row = self.tokens.remove(id)?;
         for secret in &row.spec.secrets {
@@ -267,20 +266,21 @@ impl Resident {
         Some(row)
     }
 
-    /// The token that may have a secret of this hash: its beginning finds it, the caller compares the rest.
+    /// Finds the token whose secret's hash has the same first eight bytes as `hash`. The caller must compare the full
+    /// hash.
     #[must_use]
     pub fn token_like(&self, hash: &SecretHash) -> Option<&Token> {
         self.tokens.get(self.token_marks.get(&mark(hash))?)
     }
 
-    /// The name of a queue, also of one that was deleted. `None`: it was deleted so long ago that its name is forgotten.
+    /// Returns the name of an existing or deleted queue, or `None` if the deleted queue's name is no longer kept.
     #[must_use]
     pub fn queue_name(&self, no: QueueNo) -> Option<&QueueId> {
         let present = self.queues.get(&no).map(|row| &row.id);
         present.or_else(|| self.deleted_queues.get(&no).map(|row| &row.id))
     }
 
-    /// The numbers of all queues that have or had a name: the present one and deleted ones.
+    /// Returns the numbers of the current queue and all deleted queues with this name.
     #[must_use]
     pub fn queues_named(&self, name: &str) -> BTreeSet<QueueNo> {
         let deleted = self.deleted_queues.iter();
@@ -298,7 +298,7 @@ impl Resident {
         }
     }
 
-    /// Adds or replaces a live lease, derived indexes included.
+    /// Adds or replaces a live lease, and updates the derived indexes.
     pub fn insert_lease(&mut self, lease: &Arc<Lease>) {
         let key = (lease.execution.clone(), lease.tenant);
         if let Some(replaced) = self.leases.insert(key.clone(), Arc::clone(lease)) {
@@ -320,7 +320,7 @@ impl Resident {
             .insert(key);
     }
 
-    /// Removes a live lease, derived indexes included.
+    /// Removes a live lease, and updates the derived indexes.
     pub fn remove_lease(&mut self, key: &LeaseKey) -> Option<Arc<Lease>> {
         let lease = self.leases.remove(key)?;
         self.unindex_lease(key, &lease);
@@ -344,7 +344,7 @@ impl Resident {
         remove_from(&mut self.held, &lease.worker, key);
     }
 
-    /// A live lease, to change what no derived index follows: deadlines, progress, the request to cancel. The caller
+    /// Returns a live lease for changing fields that no index depends on, such as deadlines and progress. The caller
     /// writes the row.
     pub fn lease_mut(&mut self, key: &LeaseKey) -> Option<&mut Lease> {
         self.leases.get_mut(key).map(Arc::make_mut)
@@ -356,14 +356,14 @@ impl Resident {
         self.leases.get(&(id.clone(), tenant)).map(Arc::as_ref)
     }
 
-    /// Live leases on executions of this id, over tenants (almost always none or one).
+    /// Returns the live leases on executions with this id in any tenant. There is almost never more than one.
     pub fn leases_on<'a>(&'a self, id: &'a ExecutionId) -> impl Iterator<Item = &'a Lease> {
-        // An upper bound would be a second search of the tree.
+        // Leave the range open-ended, because an upper bound would cost a second tree search.
         let from = self.leases.range((id.clone(), TenantNo(0))..);
         from.map_while(move |(key, lease)| (key.0 == *id).then_some(&**lease))
     }
 
-    /// Log time at which something ends `lease` by itself.
+    /// Log time at which `lease` expires or times out.
     #[must_use]
     pub fn lease_ends_at(&self, lease: &Lease) -> Timestamp {
         lease.ends_at(self.cluster.took_office_at)
@@ -376,7 +376,6 @@ impl Resident {
         lease.overdue_at.map_or(ends_at, |at| at.min(ends_at))
     }
 
-    /// A tenant's channel.
     #[must_use]
     pub fn channel(&self, tenant: &TenantId, id: &ChannelId) -> Option<&Channel> {
         let no = self.tenant_numbers.get(tenant)?;
@@ -393,13 +392,13 @@ impl Resident {
         settings.as_deref()
     }
 
-    /// Live leases in a queue, over tenants.
+    /// Number of live leases in a queue, across all tenants.
     #[must_use]
     pub fn queue_leased(&self, queue: QueueNo) -> u64 {
         self.queue_totals.get(&queue).map_or(0, |t| t.leased)
     }
 
-    /// Executions waiting, ready or parked in a queue, over tenants.
+    /// Number of waiting, ready and parked executions in a queue, across all tenants.
     #[must_use]
     pub fn queue_pending(&self, queue: QueueNo) -> u64 {
         self.queue_totals.get(&queue).map_or(0, |t| t.pending)
@@ -413,7 +412,7 @@ impl Resident {
             .map(|((_, tenant), counts)| (*tenant, counts))
     }
 
-    /// How far this state goes, in raft's words.
+    /// Returns the last applied position and membership, in the form that Raft needs.
     #[must_use]
     pub fn as_applied(&self) -> Applied {
         Applied {
@@ -439,7 +438,7 @@ fn remove_from<K: Ord, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, valu
 /// Reads and decodes one row.
 ///
 /// # Errors
-/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
 pub fn read<T: Stored>(view: &dyn View, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
     view.row(family, key)?.map(|row| row.decode()).transpose()
 }
@@ -476,7 +475,7 @@ fn number(key: &[u8], at: usize) -> Result<u32, Fault> {
         .ok_or_else(|| Fault::corrupt("a key in the cluster's metadata is too short"))
 }
 
-/// The membership row: position (three u64, little-endian), then raft's bytes.
+/// Encodes the membership row: the position as three little-endian `u64`s, then the encoded Raft membership.
 #[must_use]
 pub fn encode_membership(position: Position, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(24 + bytes.len());

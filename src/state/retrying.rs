@@ -1,9 +1,7 @@
-//! What follows the end of an attempt: a final state, or another attempt and when.
+//! Decides, without side effects, whether an execution finishes or is retried after an attempt, and with what delay.
 //!
-//! Purpose: the one table of what follows an attempt. Callers: [`crate::lease_end`]. Pure:
-//! rows in, decision out. Invariant: the first bound that is reached decides, in the order
-//! attempts, lease losses, elapsed time, total time; a request to cancel and a success go before
-//! them all.
+//! Invariant: a success or a cancellation request takes precedence. Otherwise the first limit reached decides, in the
+//! order: attempts, lease losses, elapsed time, total timeout.
 
 use punctual_base::http_job::RETRY_AFTER_MAX;
 use punctual_base::time::{Millis, Timestamp};
@@ -12,23 +10,24 @@ use punctual_model::execution::{
 };
 use punctual_model::lease::Lease;
 
-/// What a lease's end brings for the retry.
+/// The inputs to the retry decision that come from the end of a lease, such as the worker's requested delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wish {
-    /// The worker's word, or its error's type, forbids another attempt.
+    /// Whether a retry is allowed. It is `false` if the worker or the error's type forbids one.
     pub(super) retryable: bool,
-    /// The worker's own delay after a failure.
+    /// The delay that the worker requested after a failure.
     pub(super) retry_in: Option<Millis>,
-    /// `retry_in` is a target's `Retry-After`: it may lengthen the backoff, also beyond `max_backoff`, but never shortens it.
+    /// Whether `retry_in` comes from an HTTP `Retry-After` header. It may then lengthen the backoff, even beyond
+    /// `max_backoff`, but never shortens it.
     pub(super) is_retry_after: bool,
-    /// The worker's own delay after a release; zero: none.
+    /// The delay that the worker requested after a release, or zero for none.
     pub(super) delay: Millis,
-    /// Uniform draw for jitter.
+    /// A uniformly distributed random number for jitter.
     pub(super) draw: u32,
 }
 
 impl Wish {
-    /// No wish but the policy's.
+    /// Creates a hint that leaves the decision to the retry policy.
     pub(super) const fn policy(draw: u32) -> Self {
         Self {
             retryable: true,
@@ -40,18 +39,17 @@ impl Wish {
     }
 }
 
-/// What follows.
+/// The next step for an execution after an attempt ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing.
+    /// The execution finishes with this state and reason.
     Final(ExecutionState, FinalReason),
-    /// It may be leased again at once.
+    /// The execution may be leased again immediately.
     Ready,
-    /// It may be leased again after a delay.
+    /// The execution may be leased again after a delay.
     Later {
         /// Backing off after a failure or loss, waiting after a release.
         state: ExecutionState,
-        /// How long.
         delay: Millis,
     },
 }
@@ -75,7 +73,7 @@ impl Next {
     }
 }
 
-/// Whether the lease was lost: it ended without a word of its worker, or was taken away.
+/// Whether the lease expired or was revoked.
 pub(super) const fn is_loss(outcome: AttemptOutcome) -> bool {
     matches!(
         outcome,
@@ -83,8 +81,8 @@ pub(super) const fn is_loss(outcome: AttemptOutcome) -> bool {
     )
 }
 
-/// Whether nothing was tried: it was given back, or never began. That spends no attempt and is never held against the
-/// execution, however often it happens.
+/// Whether the job was released or never started. This uses no attempt and never counts as a failure, however often it
+/// happens.
 const fn is_giving_back(outcome: AttemptOutcome) -> bool {
     matches!(
         outcome,
@@ -92,8 +90,8 @@ const fn is_giving_back(outcome: AttemptOutcome) -> bool {
     )
 }
 
-/// Counts a lease that ends with `outcome` into its execution: attempts, losses, releases, first
-/// start, progress.
+/// Updates an execution's attempt, loss and release counters, first start time and progress for a lease that ended with
+/// `outcome`.
 pub(super) fn settle(execution: &mut Execution, lease: &Lease, outcome: AttemptOutcome) {
     if !matches!(
         outcome,
@@ -117,8 +115,8 @@ pub(super) fn settle(execution: &mut Execution, lease: &Lease, outcome: AttemptO
     }
 }
 
-/// How long an execution waits that was given back: as long as its worker says. Where nobody says anything, it is ready
-/// again at once [`RELEASES_AT_ONCE_MAX`] times; then it backs off, so that it does not go round in circles at full speed.
+/// Returns the delay after a release, which is the worker's if it requested one. Otherwise the first
+/// [`RELEASES_AT_ONCE_MAX`] releases have no delay, and later ones back off to prevent a busy loop.
 fn delay_after_release(execution: &Execution, wish: Wish) -> Millis {
     let over = execution.releases.saturating_sub(RELEASES_AT_ONCE_MAX);
     if wish.delay > Millis::ZERO || over == 0 {
@@ -127,7 +125,7 @@ fn delay_after_release(execution: &Execution, wish: Wish) -> Millis {
     execution.template.retry.jittered_backoff(over, wish.draw)
 }
 
-/// What follows an attempt that ended with `outcome` at log time `now`; the execution is settled.
+/// Decides the next step after an attempt that ended with `outcome` at log time `now`. Call [`count_attempt`] first.
 pub(super) fn next(
     execution: &Execution,
     outcome: AttemptOutcome,

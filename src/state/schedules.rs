@@ -1,12 +1,12 @@
-//! Schedules: definition, pause, removal, and where a schedule goes on.
+//! Applies the commands that define, pause and remove schedules, and maintains each schedule's cursor and next
+//! occurrence.
 //!
-//! Callers: `state::apply`; `state::firing` and the commands that end an execution use what is public in `state`.
 //! Invariants:
-//! 1. A schedule has one entry in the due index, or none: active with a future → its next occurrence; paused with an
-//!    end → that end; completed → its removal. `due_key` is that entry. `next` is `Some` only for an active one.
-//! 2. The cursor never goes back, and no plan leads behind it: an occurrence is decided by one entry only. The exception is a
-//!    clock that is set back (`retiming`); what ran is not created again then.
-//! 3. An active schedule without a future completes in the entry that ends its last open execution.
+//! 1. Apart from its alarm, a schedule has at most one due index entry, `due_key`: its next occurrence if active, the
+//!    end of its pause if paused, or its removal if completed. `next` is `Some` only while it is active.
+//! 2. The cursor never moves back, and no plan has an occurrence at or before it, so each occurrence is decided once.
+//!    The exception is a clock that is set back (`clock_correction`), and even then no run is created again.
+//! 3. An active schedule with no future occurrence completes in the entry that ends its last open execution.
 
 mod pausing;
 mod put;
@@ -52,7 +52,7 @@ pub(super) fn load_status(
         .ok_or_else(|| Fault::invariant(format!("schedule {} has no status row", schedule.id)))
 }
 
-/// Writes both rows of a schedule.
+/// Writes a schedule's definition and status rows.
 fn store(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -66,7 +66,7 @@ fn store(
 /// Writes the status row of a schedule.
 ///
 /// # Errors
-/// [`Fault::Invariant`] for a value over the bound.
+/// [`Fault::Invariant`] if the encoded value exceeds the size limit.
 pub(super) fn store_status(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -76,7 +76,7 @@ pub(super) fn store_status(
     context.put(Family::Live, key, status)
 }
 
-/// What a planner must have read to plan from the present state.
+/// Returns the schedule's current versions and cursor. A plan is valid only if it was made from these values.
 pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     Seen {
         incarnation: schedule.incarnation,
@@ -86,13 +86,14 @@ pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     }
 }
 
-/// Whether `plan` leads on from `seen`: never back, and to nothing that is decided.
+/// Whether `plan` keeps or advances the cursor in `seen`, and its next occurrence is after its cursor.
 pub(super) fn leads_on(plan: &Plan, seen: Option<Seen>) -> bool {
     let ahead = plan.next.is_none_or(|next| next.nominal_at > plan.cursor);
     ahead && seen.is_none_or(|seen| plan.cursor >= seen.cursor)
 }
 
-/// Takes the schedule's entry out of the due index. Call it before `state` changes: the state tells the entry's kind.
+/// Removes the schedule's entry from the due index. Call this before changing `state`, which determines the entry's
+/// kind.
 pub(super) fn disarm(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let Some(key) = status.due_key.take() else {
         return;
@@ -105,7 +106,7 @@ pub(super) fn disarm(context: &mut Context<'_>, schedule: &Schedule, status: &mu
     context.disarm(schedule.tenant, kind, schedule.id.as_str(), key);
 }
 
-/// Puts the entry that the schedule's state calls for into the due index. The former one is out.
+/// Adds the due index entry for the schedule's current state. The previous entry must already be removed.
 pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let (kind, at) = match &status.state {
         ScheduleState::Active => (
@@ -120,8 +121,8 @@ pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut S
     status.due_key = at.map(|at| context.arm(schedule.tenant, kind, schedule.id.as_str(), at));
 }
 
-/// Moves the cursor to where `plan` goes on, completes the schedule if nothing is left to come, and
-/// arms what its state calls for. The former entry is out of the due index.
+/// Moves the cursor and next occurrence to those of `plan`, completes the schedule if it has nothing left to run, and
+/// sets its timer. The previous due entry must already be removed.
 pub(super) fn follow(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -141,7 +142,7 @@ pub(super) fn follow(
     arm(context, schedule, status);
 }
 
-/// As [`follow`], for a plan that may give a completed schedule a future again.
+/// Like [`apply_plan`], but reactivates a completed schedule that can run again.
 fn follow_anew(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -157,7 +158,7 @@ fn follow_anew(
     follow(context, schedule, status, plan);
 }
 
-/// What comes next by `plan`, whose cursor `status` has already.
+/// Returns the next occurrence under `plan`. `status` must already have the plan's cursor.
 fn upcoming(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -172,9 +173,9 @@ fn upcoming(
     plan.next.or_else(after_end)
 }
 
-/// The next occurrence of an `after_end` rule of which nothing is open, counted from now. Elapsed time needs no zone, so
-/// apply plans it itself and nothing is lost with a leader; excluded dates are stepped over when it
-/// fires. It has no jitter.
+/// Returns the next occurrence of an `after_end` rule with no open execution, counted from now and without jitter. This
+/// needs no time zone data, so the state machine computes it and a failover loses nothing. Excluded dates are skipped
+/// when the schedule fires.
 pub(super) fn after_end(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -188,7 +189,7 @@ pub(super) fn after_end(
         return None;
     }
     let earliest = rule.start_at.unwrap_or(Timestamp::MIN);
-    // Nominal times only grow, even when the last one lies ahead of now.
+    // Scheduled times must increase, even if the previous one is in the future.
     let nominal_at = context
         .now
         .shifted(-status.offset)
@@ -208,8 +209,8 @@ pub(super) fn is_used_up(schedule: &Schedule, status: &ScheduleStatus) -> bool {
     max.is_some_and(|max| status.created_count >= max)
 }
 
-/// Counts an execution that was made by hand as an open one of the schedule. A completed one is active again until it has
-/// ended. The caller writes the status row.
+/// Adds a replay or backfill to the schedule's open executions. A completed schedule becomes active until that
+/// execution ends. The caller writes the status row.
 pub(super) fn take_on(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -223,8 +224,8 @@ pub(super) fn take_on(
     status.open.push(execution);
 }
 
-/// Completes an active schedule without a future when its last open execution has ended (which is out of `open`
-/// already). Called by whatever ends an execution; the caller writes the status row.
+/// Completes an active schedule that has no open execution and no future occurrence. Call this after removing an ended
+/// execution from `open`. The caller writes the status row.
 pub(super) fn complete_if_over(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -236,12 +237,12 @@ pub(super) fn complete_if_over(
     }
 }
 
-/// Whether a schedule has nothing open and nothing to come. One that follows others can always run again.
+/// Whether a schedule has no open execution and no future occurrence. A schedule with parents can always run again.
 pub(super) fn is_over(schedule: &Schedule, status: &ScheduleStatus) -> bool {
     status.next.is_none() && status.open.is_empty() && schedule.spec.rule.parents().is_none()
 }
 
-/// The answer to a write of a schedule.
+/// Builds the outcome of a command that writes a schedule.
 fn answer(written: Written, schedule: &Schedule) -> Outcome {
     Outcome::Schedule {
         written,

@@ -1,11 +1,13 @@
-//! Deleting a tenant: it is closed at once, kept for a hold, and then removed in the steps of an operation.
+//! Deletes a tenant. The tenant is closed immediately, kept for a hold period, and then removed in the steps of a bulk
+//! operation.
 //!
-//! Callers: [`crate::apply`], [`crate::operations`]. A step finds its rows itself, because all of them go and nothing has to be
-//! judged. Whoever stores something new for a tenant removes it in [`remove_next`]; a test looks for rows that are left.
+//! Each step finds its own rows, because no filter applies. Any new kind of tenant row must be removed in
+//! [`remove_next`]; a test checks for leftover rows.
+//!
 //! Invariants:
-//! 1. During the hold nothing is removed, and an abort brings back the pause that there was, or none.
-//! 2. The state is sound after every step: live things end by the commands that people use.
-//! 3. Audit records stay for their time, and the tenant's number is never used again.
+//! 1. Nothing is removed during the hold period, and aborting restores the tenant's earlier pause state.
+//! 2. The state is consistent after every step, because schedules and executions are ended by ordinary commands.
+//! 3. Audit records stay for their retention period, and the tenant's number is never reused.
 
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
@@ -41,10 +43,11 @@ use punctual_store::keys::{self, HistoryKey};
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, KeyRange};
 
-/// Most things that one step removes.
+/// Maximum number of objects that one step removes.
 const STEP_MAX: u32 = 100;
 
-/// Turns a command away that would change a tenant which is being deleted. The leader's own go on: leases still end.
+/// Rejects a command that would change a tenant that is being deleted. The leader's commands are allowed, so leases
+/// still expire.
 #[inline]
 pub(crate) fn refusal(
     context: &Context<'_>,
@@ -119,7 +122,7 @@ impl Apply for DeleteTenant {
     }
 }
 
-/// The operation of a deletion. History is not counted, so `matched` is a lower bound.
+/// Builds the bulk operation that deletes a tenant. History rows are not counted, so `matched` is a minimum.
 pub(crate) fn operation(command: &DeleteTenant, matched: u64) -> CreateOperation {
     let spec = OperationSpec {
         action: OperationAction::DeleteTenant,
@@ -154,7 +157,7 @@ pub(crate) fn mark(
     context.effects.push(Effect::ReviewAdmission);
 }
 
-/// Removes what the rate allows in a tenth of a second, and the tenant itself when nothing else is left.
+/// Removes as many objects as the operation's rate allows in 100 ms, and the tenant itself once it is empty.
 pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantId) -> Verdict {
     let others = context.state.operations.values();
     let others = others.filter(|other| other.tenant == row.tenant && other.id != row.id);
@@ -176,8 +179,8 @@ pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantI
     Ok(Outcome::Processed { done })
 }
 
-/// Removes one thing, if there is one. `cursor` is the key of the one before: a search from the beginning would wade through
-/// all deletions so far.
+/// Removes the tenant's next object, and returns whether there was one. `cursor` is the previous object's key, which
+/// avoids scanning past all earlier deletions.
 fn remove_next(
     context: &mut Context<'_>,
     (no, name): (TenantNo, &TenantId),
@@ -211,7 +214,8 @@ fn remove_next(
     Ok(true)
 }
 
-/// The next row of a kind of which the tenant has some. A notice may have come into being behind the cursor.
+/// Returns the tenant's next row with this tag, which must exist. The search wraps around, because a notification may
+/// have been created before the cursor.
 fn next_live<T: Stored>(
     context: &Context<'_>,
     tag: u8,
@@ -266,7 +270,7 @@ fn remove_group(
     Ok(false)
 }
 
-/// Removes the next final execution or ledger row; a few seeks for each bucket in between.
+/// Removes the tenant's next finished execution or occurrence history row, with a few seeks for each bucket skipped.
 fn remove_history(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -288,7 +292,7 @@ fn remove_history(
                 range.from = keys::final_prefix(class, bucket, tenant).max(past_its_tag(&key));
                 continue;
             }
-            // A group goes with its last dead letter.
+            // Audit records stay, and a dead letter group is deleted with its last dead letter.
             if matches!(found.tag, keys::AUDIT | keys::DEAD_GROUP) {
                 range.from = past_its_tag(&key);
                 continue;

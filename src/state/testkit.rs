@@ -1,8 +1,7 @@
-//! A state machine on a memory store, driven entry by entry, for tests of apply.
+//! Provides a test fixture that runs the state machine on an in-memory store, one entry at a time.
 //!
-//! Callers: the tests beside the command modules. Every entry goes through the codec, is applied
-//! twice (the same writes must come out), and is followed by [`check::holds`]: the test fails at
-//! the entry that broke an invariant.
+//! Every entry is encoded and decoded, applied twice to check determinism, and followed by [`invariants::check_entry`].
+//! So a test fails at the entry that broke an invariant.
 
 use std::collections::BTreeMap;
 
@@ -42,23 +41,23 @@ pub(crate) use check::is_sound;
 pub(crate) use groups::{a_batch, a_follower, a_host};
 pub(crate) use schedules::{a_put, create, minute, plan, skip};
 
-/// Log time of a new [`World`].
+/// Log time of a new [`StateFixture`].
 pub(crate) const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 pub(crate) const TENANT: TenantNo = TenantNo::DEFAULT;
-/// Lease length of [`World::grant`].
+/// Duration of the leases that [`StateFixture::grant`] grants.
 pub(crate) const LEASE: Millis = Millis::secs(10);
 
-/// One state machine with its store. Term 1 is in office from the start.
+/// A state machine with an in-memory store, for tests. It starts with a leader in term 1.
 pub(crate) struct World {
     pub(crate) store: MemStore,
     pub(crate) state: Resident,
-    /// Stamp of the next entry; tests move it.
+    /// Timestamp of the next entry. Tests change it to advance time.
     pub(crate) now: Timestamp,
     /// Term of the next entry.
     pub(crate) term: u64,
     /// Effects of the last entry.
     pub(crate) effects: Vec<Effect>,
-    /// What the last entry wrote.
+    /// The writes of the last entry.
     pub(crate) writes: WriteBatch,
     index: u64,
     witness: check::Witness,
@@ -71,7 +70,7 @@ pub(crate) struct Granted {
 }
 
 impl World {
-    /// An empty state in office.
+    /// Creates an empty state with a leader in term 1.
     pub(crate) fn new() -> Self {
         let store = MemStore::new();
         let mut state = Resident::load(&store).expect("an empty store loads");
@@ -92,12 +91,12 @@ impl World {
         }
     }
 
-    /// Lets time pass until the next entry.
+    /// Advances the timestamp of the next entry.
     pub(crate) fn advance(&mut self, by: Millis) {
         self.now = self.now.plus(by);
     }
 
-    /// Token that the next entry will have.
+    /// Log index that the next entry will have.
     pub(crate) fn next_token(&self) -> u64 {
         self.index + 1 + self.state.cluster.index_base
     }
@@ -141,7 +140,7 @@ impl World {
         self.one_received(command, None)
     }
 
-    /// As [`World::one`], received by the leader at `received_at`.
+    /// Like [`StateFixture::one`], for a command that the leader received at `received_at`.
     pub(crate) fn one_received(
         &mut self,
         command: Command,
@@ -151,10 +150,9 @@ impl World {
         outcomes.pop().expect("one command, one outcome")
     }
 
-    // ---- commands
-    // ---------------------------------------------------------------------------------------------
+    // ---- commands ----
 
-    /// Submits and answers the id.
+    /// Submits an execution and returns its id.
     pub(crate) fn submit(&mut self, submission: SubmitExecution) -> ExecutionId {
         match self.one(submit_command(submission)) {
             Outcome::Submitted { execution, .. } => execution,
@@ -168,7 +166,7 @@ impl World {
         self.submit(submission)
     }
 
-    /// Grants `ids` of queue `queue` to `worker` in one command.
+    /// Grants the executions `ids` to `worker` in one command.
     pub(crate) fn grant_all(&mut self, worker: &str, ids: &[&ExecutionId]) -> Vec<GrantResult> {
         let items: Vec<GrantItem> = ids.iter().map(|id| self.grant_item(id)).collect();
         match self.one(grant_command(worker, None, items)) {
@@ -177,7 +175,7 @@ impl World {
         }
     }
 
-    /// What a grant of `id` (tenant `default`) says.
+    /// Builds the grant item for an execution of tenant `default`.
     pub(crate) fn grant_item(&self, id: &ExecutionId) -> GrantItem {
         let queue = self
             .open(id)
@@ -200,7 +198,7 @@ impl World {
         }
     }
 
-    /// A report of `worker` received now.
+    /// Applies a report from `worker` that was received now.
     pub(crate) fn report(
         &mut self,
         worker: &str,
@@ -211,7 +209,7 @@ impl World {
         self.report_received(worker, lease, action, now)
     }
 
-    /// A report of `worker` received at `received_at`.
+    /// Applies a report from `worker` that was received at `received_at`.
     pub(crate) fn report_received(
         &mut self,
         worker: &str,
@@ -230,14 +228,14 @@ impl World {
         }
     }
 
-    /// Expires `lease` if its time is over. Answers how many were.
+    /// Expires `lease` if its deadline has passed. Returns the number of leases expired.
     pub(crate) fn expire(&mut self, lease: &Lease) -> u32 {
         let items = vec![item_of(lease)];
         let command = Command::Lease(LeaseCommand::Expire(ExpireLeases { items }));
         processed(&self.one(command))
     }
 
-    /// Takes `lease` away. Answers how many were live.
+    /// Revokes `lease`. Returns the number of leases revoked.
     pub(crate) fn revoke(&mut self, cause: RevokeCause, lease: &Lease) -> u32 {
         let items = vec![item_of(lease)];
         let command = Command::Lease(LeaseCommand::Revoke(RevokeLeases { cause, items }));
@@ -249,8 +247,8 @@ impl World {
         self.one(cancel_command(id, mode))
     }
 
-    /// Processes every due entry of an execution up to now, as the leader would. Answers how many
-    /// were carried out.
+    /// Processes the due timers of executions, alarms, batches and chains, as the leader would. Returns how many took
+    /// effect.
     pub(crate) fn process_due(&mut self) -> u32 {
         let now = self.now;
         let mine = |e: &DueEntry| {
@@ -270,20 +268,19 @@ impl World {
         processed(&self.one(ProcessDue { items }.into()))
     }
 
-    // ---- what is there
-    // ----------------------------------------------------------------------------------------
+    // ---- reading the state ----
 
     /// An open execution of tenant `default`.
     pub(crate) fn open(&self, id: &ExecutionId) -> Option<Execution> {
         read(&self.store, Family::Live, &keys::execution(TENANT, id)).expect("reads")
     }
 
-    /// An open execution of tenant `default` that must be there.
+    /// Reads an open execution of tenant `default`, and panics if there is none.
     pub(crate) fn must_open(&self, id: &ExecutionId) -> Execution {
         self.open(id).unwrap_or_else(|| panic!("{id} is not open"))
     }
 
-    /// A final execution of tenant `default`.
+    /// Reads a finished execution of tenant `default`.
     pub(crate) fn ended(&self, id: &ExecutionId) -> Option<FinalExecution> {
         history::find_final(
             &mut |family, key| self.store.get(family, key),
@@ -296,7 +293,7 @@ impl World {
         .map(|(_, _, done)| done)
     }
 
-    /// A final execution of tenant `default` that must be there.
+    /// Reads a finished execution of tenant `default`, and panics if there is none.
     pub(crate) fn must_have_ended(&self, id: &ExecutionId) -> FinalExecution {
         self.ended(id)
             .unwrap_or_else(|| panic!("{id} is not final"))
@@ -315,7 +312,7 @@ impl World {
     /// Actions of every audit record, oldest first.
     pub(crate) fn audits(&self) -> Vec<String> {
         let mut rows = self.rows(Family::History, &[]);
-        // class u8, bucket u32, tenant u32, tag.
+        // The key starts with the class (u8), bucket (u32) and tenant (u32), so the tag is byte 9.
         rows.retain(|key, _| key.get(9) == Some(&keys::AUDIT));
         let action = |bytes: Vec<u8>| {
             let record: AuditRecord = value::decode(&bytes).expect("an audit record");
@@ -324,7 +321,7 @@ impl World {
         rows.into_values().map(action).collect()
     }
 
-    /// The due index, by level.
+    /// Returns all entries of the due index, level by level.
     pub(crate) fn due_entries(&self) -> Vec<DueEntry> {
         let mut found = Vec::new();
         for level in Level::ALL {
@@ -335,8 +332,8 @@ impl World {
         found
     }
 
-    /// How many keys the last entry touched, without the applied position, the audit link, counts, usage and
-    /// limits' states, which are written once an entry whatever it does.
+    /// Number of keys that the last entry wrote. It excludes the audit link and `meta` rows, such as counts, which are
+    /// written only once per entry.
     pub(crate) fn budget(&self) -> usize {
         let own = |op: &&(Family, punctual_store::InlineKey, _)| {
             let is_link = op.0 == Family::History && op.1.get(9) == Some(&keys::CHAIN_LINK);
@@ -362,7 +359,7 @@ pub(crate) fn rows(view: &dyn View, family: Family, prefix: &[u8]) -> BTreeMap<V
     found
 }
 
-/// A command of a caller without a name.
+/// Wraps a command as sent by an anonymous caller.
 pub(crate) fn by_anyone(command: Command, received_at: Option<Timestamp>) -> Envelope {
     Envelope {
         actor: Actor::Anonymous,
@@ -423,12 +420,11 @@ pub(crate) fn submission(due_at: Timestamp) -> SubmitExecution {
     }
 }
 
-/// A submission as a command.
 pub(crate) fn submit_command(submission: SubmitExecution) -> Command {
     Command::Execution(ExecutionCommand::Submit(Box::new(submission)))
 }
 
-/// A cancel of an execution of tenant `default`.
+/// Builds a command that cancels an execution of tenant `default`.
 pub(crate) fn cancel_command(id: &ExecutionId, mode: CancelMode) -> Command {
     Command::Execution(ExecutionCommand::Cancel(CancelExecution {
         tenant: TenantId::default_tenant(),
@@ -438,7 +434,7 @@ pub(crate) fn cancel_command(id: &ExecutionId, mode: CancelMode) -> Command {
     }))
 }
 
-/// A grant of [`LEASE`] without start confirmation.
+/// Builds a command that grants leases of duration [`LEASE`], without start confirmation.
 pub(crate) fn grant_command(
     worker: &str,
     request_id: Option<&str>,
@@ -460,12 +456,11 @@ pub(crate) fn report_command(worker: &str, items: Vec<ReportItem>) -> Command {
     }))
 }
 
-/// A worker's id.
 pub(crate) fn worker_id(name: &str) -> WorkerId {
     WorkerId::new(name).expect("a worker id")
 }
 
-/// How a worker names `lease`.
+/// Builds the reference by which a worker identifies `lease`.
 pub(crate) fn reference(lease: &Lease) -> LeaseRef {
     LeaseRef {
         execution: lease.execution.clone(),
@@ -474,7 +469,7 @@ pub(crate) fn reference(lease: &Lease) -> LeaseRef {
     }
 }
 
-/// How the leader names `lease`.
+/// Builds the item with which the leader expires or revokes `lease`.
 pub(crate) fn item_of(lease: &Lease) -> ExpireItem {
     ExpireItem {
         tenant: lease.tenant,
@@ -483,7 +478,7 @@ pub(crate) fn item_of(lease: &Lease) -> ExpireItem {
     }
 }
 
-/// A renewal of the same length.
+/// A report that renews a lease for its current duration.
 pub(crate) const fn renew() -> ReportAction {
     ReportAction::Renew {
         duration: None,
@@ -491,7 +486,7 @@ pub(crate) const fn renew() -> ReportAction {
     }
 }
 
-/// A success without result.
+/// A success report without a result.
 pub(crate) const fn complete() -> ReportAction {
     ReportAction::Complete {
         result: Vec::new(),

@@ -1,7 +1,8 @@
-//! Throttles and ramps: set by people, spent by grants, ended by log time.
+//! Applies throttles (temporary limits) and ramps (rates that rise after a pause). Users set them, grants are charged
+//! to them, and they expire by log time.
 //!
-//! Callers: [`crate::apply`]; `admin::pauses` sets ramps, `limits` tells every grant, `gates` asks [`slowed`].
-//! Invariant: a row that is over counts as absent. It goes with the next grant under it, or the next change of any throttle.
+//! Invariant: an expired row counts as absent. It is deleted by the next grant in its scope, or the next change to any
+//! throttle.
 
 use crate::admin::{owner_of, review, written};
 use crate::apply::{Apply, Verdict};
@@ -19,7 +20,7 @@ use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::execution::Execution;
 use punctual_model::throttle::Throttle;
 
-/// A changed rate starts with its whole burst.
+/// Sets or removes a throttle. Changing the rate makes its full burst available.
 impl Apply for PutThrottle {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -46,7 +47,7 @@ impl Apply for PutThrottle {
     }
 }
 
-/// The row of `scope`, without what has ended.
+/// Returns the throttle row for `scope`, without any expired throttle or ramp.
 pub(super) fn in_force(context: &Context<'_>, scope: &PauseScope) -> Throttle {
     let row = context.state.throttles.get(scope).cloned();
     let row = row.unwrap_or_else(|| Throttle::new(scope.clone()));
@@ -57,10 +58,10 @@ pub(super) fn in_force(context: &Context<'_>, scope: &PauseScope) -> Throttle {
     }
 }
 
-/// Writes what a person has changed.
+/// Stores a changed throttle, and deletes expired ones.
 ///
 /// # Errors
-/// [`Refusal::QuotaExceeded`]; nothing has changed then.
+/// [`Refusal::QuotaExceeded`], in which case nothing is changed.
 pub(super) fn replace(context: &mut Context<'_>, row: Throttle) -> Result<(), Refusal> {
     let all = &context.state.throttles;
     let leaving = all
@@ -95,7 +96,7 @@ const fn tenant_of(scope: &PauseScope) -> Option<&TenantId> {
     }
 }
 
-/// Until when rate or ramp hold back a grant that goes behind `under_way` others.
+/// Returns the time until which the throttle's rate or ramp blocks a grant, after `under_way` pending grants.
 pub(super) fn slowed(row: &Throttle, under_way: u64, now: Timestamp) -> Option<Timestamp> {
     let by_rate = row.spec_at(now).and_then(|spec| {
         let at = limits::take_behind(&spec.rate?, row.rate_tat_ns, under_way, now).err()?;
@@ -108,7 +109,7 @@ pub(super) fn slowed(row: &Throttle, under_way: u64, now: Timestamp) -> Option<T
     by_rate.max(by_ramp)
 }
 
-/// Counts a grant, which the gates have let through.
+/// Charges a permitted grant to every throttle and ramp that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     let now = context.now;
     for gate in Gate::THROTTLES {

@@ -1,17 +1,15 @@
-//! Offline check of a whole state: does every object have exactly one next event or owner, and do the counts add up?
+//! Checks the consistency of a whole stored state, for `store verify` and for tests. It reads only through a [`View`],
+//! in pages. It keeps a [`MemoryState`], a recount of similar size, and the first [`PROBLEMS_MAX`] problems in memory.
 //!
-//! Purpose: the proof behind `store verify`, also run by tests after random histories. Callers: `cli`, tests. It reads
-//! through a [`View`] alone and knows nothing of how apply got there.
-//! Bounds: rows are read in pages; what is kept is what every node keeps in memory ([`Resident`]), one recount of the
-//! same size, and the first [`PROBLEMS_MAX`] problems.
 //! Invariants checked:
-//! 1. Each active schedule with a future has exactly one due entry, of its next occurrence; a timed pause and a
-//!    completed schedule have theirs; nothing else is in the due index.
-//! 2. Each open execution has a live lease, or one place in a line, or one due entry; start deadlines match.
-//! 3. Every row has its owner: leases, lines, bodies, unique keys, pointers, earlier definitions.
-//! 4. Counters equal a recount. Schedules and their open executions name each other.
-//! 5. No live entry lies below its watermark, and no watermark lies above log time.
-//! 6. The audit log matches its chain.
+//! 1. Each active schedule with a future occurrence has exactly one due entry for it. Timed pauses and completed
+//!    schedules have their entries too, and the due index has no unowned entries.
+//! 2. Each open execution has a live lease, one entry in a ready queue or parked list, or one due entry. Start
+//!    deadlines match their timers.
+//! 3. Every lease, queue entry, payload, unique key, id pointer and earlier definition has an owner.
+//! 4. Counters equal a recount. Schedules and their open executions refer to each other.
+//! 5. No live entry is below its watermark, and no watermark is above log time.
+//! 6. The audit log matches its hash chain.
 
 mod control;
 mod executions;
@@ -35,39 +33,39 @@ use punctual_model::tenant::TenantUsage;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Direction, Family, KeyRange, View, due, keys};
 
-/// Most problems that a report lists; the rest is only counted.
+/// Maximum number of problems that a report lists. Further problems are only counted.
 pub const PROBLEMS_MAX: usize = 200;
 /// Rows read at a time.
 const PAGE_ROWS: usize = 500;
 /// Bytes after which a page ends early.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// One broken rule.
+/// One violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Which object: its kind and name (`schedule 1/daily`).
+    /// The affected object's kind and name, such as `schedule 1/daily`.
     pub object: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub what: String,
 }
 
-/// What was looked at and what was wrong.
+/// The result of verifying a state: the rows checked and the problems found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Index of the last applied entry; 0 for an empty state.
     pub applied_index: u64,
-    /// The same; `None` for a state to which nothing was applied.
+    /// Index of the last applied entry, or `None` for an empty state.
     pub applied: Option<u64>,
-    /// Rows looked at, by what they are.
+    /// Number of rows checked, by kind.
     pub checked: BTreeMap<&'static str, u64>,
     /// The first [`PROBLEMS_MAX`] problems, in the order in which they were found.
     pub problems: Vec<Problem>,
-    /// How many problems there are.
+    /// Total number of problems, including those not listed.
     pub problem_count: u64,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Whether no problem was found.
     #[must_use]
     pub const fn is_sound(&self) -> bool {
         self.problem_count == 0
@@ -111,7 +109,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
 /// A key with its value.
 type Row = (Vec<u8>, Vec<u8>);
 
-/// Work under way.
+/// The state of a verification in progress: the report and the recounts so far.
 struct Check<'a> {
     view: &'a dyn View,
     resident: &'a Resident,
@@ -120,7 +118,7 @@ struct Check<'a> {
     usage: BTreeMap<TenantNo, TenantUsage>,
     calendar_use: BTreeMap<(TenantNo, String), u64>,
     parked: BTreeMap<(TenantNo, String), u64>,
-    /// By key of a group: dead letters found, less those that it counts.
+    /// For each dead letter group's key, the number of dead letters found minus the stored count.
     dead_groups: BTreeMap<Vec<u8>, i64>,
 }
 
@@ -250,7 +248,7 @@ impl Check<'_> {
         }
     }
 
-    /// Compares the kept counters with what was found.
+    /// Compares the stored counters with the recount.
     fn recount(&mut self) {
         for (key, more) in std::mem::take(&mut self.dead_groups) {
             if more != 0 {
@@ -314,7 +312,7 @@ impl Check<'_> {
     }
 }
 
-/// A row that cannot be named better.
+/// Names a row by its hexadecimal key and column family.
 fn row_name(family: Family, key: &[u8]) -> String {
     let text: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("row {text} of {}", family.name())

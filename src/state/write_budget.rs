@@ -1,7 +1,8 @@
-//! The write budget, measured: what `STORAGE.md` says each command writes is what it writes.
+//! Tests that each command writes the number of keys listed under "Write budget" in `STORAGE.md`. The test reads that
+//! table, so the document and the code cannot diverge.
 //!
-//! Counted are the keys outside `meta`, whose rows (position, counts, usage, limits) are written once an entry whatever
-//! it holds. The table in `STORAGE.md` is read here, so neither it nor apply can change alone.
+//! Keys in `meta` (position, counts, usage and limits) are not counted, because they are written once per log entry,
+//! however many commands it has.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use punctual_model::notice::{NoticeEvent, Notify};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Planned, SkipReason};
 
-/// Keys by name of what was done.
+/// The number of keys written by each named action.
 #[derive(Default)]
 struct Measured(BTreeMap<&'static str, usize>);
 
@@ -33,7 +34,7 @@ impl Measured {
     }
 }
 
-/// `| name | keys | …` lines under the heading of the budget.
+/// Parses the rows `| name | keys | …` of the write budget table in `STORAGE.md`.
 fn documented() -> BTreeMap<String, usize> {
     let text = include_str!("../../STORAGE.md");
     let (_, rest) = text.split_once("## Write budget").expect("a heading");
@@ -164,7 +165,7 @@ fn leases(measured: &mut Measured) {
     let granted = world.grant("w", &first);
     let parked = [world.submit(keyed.clone()), world.submit(keyed)];
     world.report("w", &granted.lease, complete());
-    // The first of them has the slot and nobody who takes it.
+    // The first parked execution got the free slot, but no worker claims it. Grant the second instead.
     world.grant("w", &parked[1]);
     measured.note("grant, parked at its key", &world);
 }
@@ -302,7 +303,7 @@ fn overlaps(measured: &mut Measured) {
     put.spec.overlap.policy = Overlap::CancelRunning;
     world.put_seen(put);
     let fire = |world: &mut World, n: u64| {
-        // No time passes, so that the lease lives on.
+        // Do not advance time, so that the lease stays valid.
         let planned = Planned {
             nominal_at: minute(n),
             due_at: world.now,

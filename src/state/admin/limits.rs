@@ -1,4 +1,4 @@
-//! Limits of concurrency keys.
+//! Applies the commands that set a concurrency key's limits and release the executions that wait for the key.
 
 use super::{review, written};
 use crate::apply::{Apply, Verdict};
@@ -12,11 +12,12 @@ use punctual_base::ids::TenantNo;
 use punctual_model::command::admin::{PromoteParked, PutKey};
 use punctual_model::command::outcome::{Outcome, Written};
 
-/// Most executions promoted by one command. The leader repeats it while some are parked and slots are free.
+/// Maximum number of parked executions that one command moves to the ready queue. The leader repeats the command while
+/// executions are parked and slots are free.
 const PROMOTED_MAX: u32 = 100;
 
-/// Sets the limits of a key. A changed rate starts with its whole burst. A repeat changes no limit but goes on
-/// promoting. A key has no revision: the answer carries the command's.
+/// Sets the limits of a concurrency key. Changing the rate makes the full burst available. Repeating the command
+/// changes no limit, but promotes more parked executions. Keys have no revision, so the outcome has the command's.
 impl Apply for PutKey {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -71,7 +72,7 @@ impl Apply for PromoteParked {
     }
 }
 
-/// Promotes as many parked heads as slots are free.
+/// Moves one parked execution to the ready queue for each free slot of the key.
 fn promote(context: &mut Context<'_>, tenant: TenantNo, key: &str) -> Result<(), Fault> {
     let free = context.free_slots(tenant, key).min(PROMOTED_MAX);
     parking::promote_heads(context, tenant, key, (free, PROMOTED_MAX)).map(drop)

@@ -1,4 +1,4 @@
-//! Tenants and queues.
+//! Applies the commands that create or update tenants and queues, and that delete queues.
 
 use super::{review, written};
 use crate::apply::{Apply, NO_TENANT, Verdict};
@@ -12,7 +12,7 @@ use punctual_model::command::admin::{DeleteQueue, PutQueue, PutTenant};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::tenant::Tenant;
 
-/// Creates or replaces a tenant. A changed rate starts with its whole burst.
+/// Creates or replaces a tenant. Changing the rate limit makes its full burst available.
 impl Apply for PutTenant {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -70,7 +70,7 @@ fn create_tenant(context: &mut Context<'_>, command: &PutTenant) {
     context.touch_tenant(no);
 }
 
-/// Creates or replaces a queue. A changed rate starts with its whole burst.
+/// Creates or replaces a queue. Changing the rate limit makes its full burst available.
 impl Apply for PutQueue {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None

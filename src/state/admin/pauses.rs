@@ -1,4 +1,5 @@
-//! Pauses of the cluster, a tenant, a queue, a kind or a key. Those of a schedule are in `state::schedules`.
+//! Pauses and resumes the cluster, a tenant, a queue, a job kind or a concurrency key. Schedules are paused in
+//! `crate::schedules`.
 
 use super::{review, written};
 use crate::apply::{Apply, NO_TENANT, Verdict};
@@ -14,10 +15,10 @@ use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::policy::PauseInfo;
 use punctual_model::throttle::Ramp;
 
-/// Most kinds paused at a time: they are part of the cluster's one row.
+/// Maximum number of job kinds that can be paused at once. They are all stored in the single cluster row.
 pub(crate) const PAUSED_KINDS_MAX: u64 = punctual_base::limits::PAUSED_KINDS_MAX.max;
 
-/// A scope whose object exists.
+/// A pause scope whose tenant or queue has been looked up and exists.
 enum Found {
     Cluster,
     Tenant(TenantNo),
@@ -35,9 +36,8 @@ impl Found {
     }
 }
 
-/// Sets or lifts a pause. A paused object that is paused again keeps its `since`; another `until`, reason or name
-/// takes the place of the former. The leader's own lift takes effect only when `until` has passed, so that it never
-/// undoes a pause that was prolonged meanwhile.
+/// Sets or removes a pause. Pausing a paused object keeps its `since` and replaces the other fields. The leader can
+/// only remove a pause whose `until` has passed, so it never undoes a pause that was just extended.
 impl Apply for SetPause {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -59,7 +59,7 @@ impl Apply for SetPause {
             .as_ref()
             .map_or(Some(context.now), |pause| pause.until);
         let ramp = match wanted {
-            // The leader's lift leaves the ramp that the pause has asked for.
+            // When the leader ends a timed pause, keep the ramp that was requested with the pause.
             None if is_same || context.caller.actor == Actor::Leader => throttle.ramp,
             _ => from.zip(self.ramp).map(|(from, span)| Ramp {
                 from,
@@ -96,7 +96,7 @@ fn find(context: &Context<'_>, scope: &PauseScope) -> Result<Found, Refusal> {
     }
 }
 
-/// The pause in force and the revision of what carries it.
+/// Returns the scope's current pause, and the revision of the object that stores it.
 fn present(
     context: &Context<'_>,
     found: &Found,
@@ -126,7 +126,7 @@ fn present(
     }
 }
 
-/// Whether the caller may lift the pause in force (if there is one at all).
+/// Whether there is a pause and the caller may remove it. The leader may only remove expired pauses.
 pub(crate) fn may_lift(context: &Context<'_>, present: Option<&PauseInfo>) -> bool {
     let Some(pause) = present else {
         return false;
@@ -134,15 +134,15 @@ pub(crate) fn may_lift(context: &Context<'_>, present: Option<&PauseInfo>) -> bo
     context.caller.actor != Actor::Leader || pause.until.is_some_and(|until| until <= context.now)
 }
 
-/// The tenant in whose audit log changes of `scope` stand.
+/// Returns the tenant whose audit log records changes to `scope`.
 ///
 /// # Errors
-/// Its tenant or queue does not exist.
+/// The scope's tenant or queue does not exist.
 pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<TenantNo, Refusal> {
     Ok(find(context, scope)?.owner())
 }
 
-/// Kinds and keys have no row until something is set for them.
+/// Checks the quotas for paused kinds and concurrency keys, which are only stored once something is set for them.
 fn room_for(state: &Resident, found: &Found, scope: &PauseScope) -> Result<(), Refusal> {
     let kinds = &state.cluster.paused_kinds;
     match (found, scope) {

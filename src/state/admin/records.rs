@@ -1,4 +1,4 @@
-//! Records of events outside the state machine: membership changes and scheduled backups.
+//! Records events that happen outside the state machine: membership changes and scheduled backups.
 
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;

@@ -1,4 +1,4 @@
-//! The cluster, tenants, queues, keys and pauses as apply changes them.
+//! Tests the commands that change the cluster, tenants, queues, concurrency keys and pauses.
 
 use super::*;
 use crate::context::DELETED_QUEUES_MAX;
@@ -194,7 +194,7 @@ fn two_changes_in_one_entry_have_revisions_of_their_own() {
         panic!("two writes, got {outcomes:?}");
     };
     assert!(first < second);
-    // Whoever read the first one must not overwrite what the second one did.
+    // A client that read the first revision must not overwrite the second change.
     let refused = world.apply(vec![put(3, Expect::Revision(*first))]);
     let current = *second;
     assert_eq!(
@@ -500,7 +500,7 @@ fn paused_kinds_are_bounded() {
         let kind = Kind::new(&format!("k{n}")).expect("a kind");
         world.state.cluster.paused_kinds.insert(kind, a_pause(None));
     }
-    // Written by the next change of the cluster's row.
+    // Changing the cluster row also stores the kinds that were inserted above.
     world.set_pause(PauseScope::Cluster, Some(a_pause(None)));
     let kind = Kind::new("one-more").expect("a kind");
     let answer = world.set_pause(PauseScope::Kind(kind), Some(a_pause(None)));

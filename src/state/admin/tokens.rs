@@ -1,6 +1,6 @@
-//! Tokens: who may call.
+//! Applies the commands that create and revoke API tokens and record their use.
 //!
-//! Invariant: a token that was minted by another has no children, ends no later than its parent, and goes with it.
+//! Invariant: a derived token has no children, expires no later than its parent, and is revoked with its parent.
 
 use super::written;
 use crate::apply::{Apply, NO_TENANT, Verdict};
@@ -16,18 +16,18 @@ use punctual_model::access::Token;
 use punctual_model::command::admin::{NoteAccess, PutToken, RevokeToken};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 
-/// Most tokens in a cluster.
+/// Maximum number of tokens in a cluster.
 pub(crate) const TOKENS_MAX: usize = punctual_base::limits::TOKENS_MAX.longest();
-/// Most tokens that one token may have minted at a time.
+/// Maximum number of unexpired tokens derived from one parent token.
 pub(crate) const CHILDREN_MAX: usize = punctual_base::limits::TOKENS_MINTED.longest();
-/// Most sessions of one identity from single sign-on. All replicas of a worker can have the same identity.
+/// Maximum number of sessions for one single sign-on identity. All replicas of a worker can share an identity.
 const SESSIONS_MAX: usize = punctual_base::limits::SESSIONS_MAX.longest();
-/// Expired tokens that are forgotten by each new one.
+/// Maximum number of expired tokens that are deleted each time a token is written.
 const FORGET_MAX: usize = 100;
-/// Most notes of one command.
+/// Maximum number of items processed from each list of a `NoteAccess` command.
 const NOTES_MAX: usize = 100;
 
-/// Creates or replaces a token. One that has expired counts as absent.
+/// Creates or replaces a token. An expired token counts as absent.
 impl Apply for PutToken {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
@@ -60,7 +60,7 @@ impl Apply for PutToken {
     }
 }
 
-/// Whether the secrets of a token are its own, its parent may have it, and there is room.
+/// Checks that no other token has the same secret, that the parent is valid, and that no quota is exceeded.
 fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> Result<(), Refusal> {
     for secret in &command.spec.secrets {
         let other = state.token_like(&secret.hash);
@@ -109,7 +109,7 @@ fn forget_expired(context: &mut Context<'_>) {
     }
 }
 
-/// Ends a token and those that it minted.
+/// Revokes a token and all tokens derived from it.
 impl Apply for RevokeToken {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None

@@ -1,8 +1,9 @@
-//! Checking the stored audit log against its chain, page by page.
+//! Verifies the stored audit log against its hash chain, one page at a time, in key order. Each link must have all its
+//! records and follow the previous link, the last link must be the head, and each record must be in its link.
 //!
-//! Purpose: one walk over the audit class in the order of its keys, which leaps over other rows. A link must have its records,
-//! follow the one before it, and the last must be the head; a record must be in its link. Callers: `api`, [`crate::verify`].
-//! Invariants: damage is told as a finding, never as an error; what is written after the first page is left out.
+//! Invariants:
+//! 1. Damage is reported as an item in the page, never as an error.
+//! 2. Records written after the first page was read are skipped.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +18,10 @@ use punctual_store::keys::{self, HistoryKey};
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, KeyRange, View};
 
-/// A link with its records, a record that is in no link, or only a problem.
+/// One result of the audit check: a chain link with its records, a record outside any link, or just a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Of the entry.
+    /// Log index of the entry that wrote the records.
     pub token: u64,
     /// The chain before and after the link.
     pub link: Option<(ChainPoint, ChainPoint)>,
@@ -28,32 +29,32 @@ pub struct Checked {
     pub problem: Option<String>,
 }
 
-/// How far a walk has come; travels in cursors.
+/// The position of a check in progress. It is encoded in the pagination cursor.
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
     key: Vec<u8>,
     /// The latest link seen, and its bucket.
     last: (ChainPoint, u32),
     head: ChainPoint,
-    /// The last entry that is looked at.
+    /// Log index of the last entry to check.
     until: u64,
-    /// Records of earlier entries were written before there was a chain.
+    /// Log index at which the hash chain starts. Earlier records have no link.
     chained_from: u64,
 }
 
 struct Walk<'a> {
     view: &'a dyn View,
-    /// Its last entry.
+    /// Log index of the last entry applied to `view`.
     token: u64,
     at: Progress,
-    /// The link that was read last for a record, by its key: the next record is often in it too.
+    /// The key and value of the most recently read link. It is cached because consecutive records often share a link.
     link: (Vec<u8>, Option<AuditLink>),
     examined: usize,
     bytes: usize,
 }
 
-/// The next page of the audit log of `view`, whose last entry is `token`. `None`: `position` is an invalid one, or what it leads to
-/// was pruned meanwhile. Blocks on the disk.
+/// Verifies the next page of the audit log in `view`, whose last applied log index is `token`. Returns `None` if
+/// `position` is invalid or points to pruned rows. Blocks on disk I/O.
 #[must_use]
 pub fn check(
     view: &dyn View,
@@ -104,7 +105,7 @@ fn finding(token: u64, what: String) -> Checked {
     }
 }
 
-/// Other bytes that say the same are a change too.
+/// Decodes a row only if encoding it again gives the same bytes, so that an equivalent encoding counts as tampering.
 fn exact<T: Stored>(bytes: &[u8]) -> Option<T> {
     let row = value::decode(bytes).ok()?;
     (value::encode(&row).ok()? == bytes).then_some(row)
@@ -221,7 +222,7 @@ impl Walk<'_> {
         })
     }
 
-    /// `None`: it is shown with its link.
+    /// Checks one audit record. Returns `None` if the record is in its link, because it is then reported with the link.
     fn record(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Option<Checked>, Fault> {
         let token = key.token();
         let row = keys::chain_link(class(), key.bucket, token);

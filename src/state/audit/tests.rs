@@ -1,4 +1,4 @@
-//! Whatever is done to the stored audit log is found.
+//! Tests that any tampering with the stored audit log is detected.
 
 use super::*;
 use crate::reader::lists::Size;
@@ -11,7 +11,7 @@ use punctual_store::View;
 use punctual_store::keys::HistoryKey;
 use punctual_store::txn::Txn;
 
-/// Three buckets, each with an entry of two records and an entry of one.
+/// Fills three audit buckets, each with one entry of two records and one entry of one record.
 fn audited(world: &mut World) {
     world.raise_level(2);
     for n in 0..3 {
@@ -26,7 +26,7 @@ fn audited(world: &mut World) {
     }
 }
 
-/// In pages of two.
+/// Verifies the whole audit log, in pages of two items.
 fn walked(world: &World, view: &dyn View) -> Vec<Checked> {
     let state = (&world.state.cluster, token_of(&world.state));
     let (mut all, mut position) = (Vec::new(), None::<Vec<u8>>);
@@ -40,7 +40,7 @@ fn walked(world: &World, view: &dyn View) -> Vec<Checked> {
     }
 }
 
-/// The entries that are named after `damage`.
+/// Applies `damage` to a copy of the store, and returns the log indexes for which the check reports a problem.
 fn named(world: &World, damage: impl FnOnce(&mut Txn<'_>)) -> Vec<u64> {
     let mut copy = Txn::new(&world.store);
     damage(&mut copy);
@@ -126,7 +126,7 @@ fn what_pruning_leaves_begins_at_an_anchor() {
     assert_eq!(world.rows(Family::Meta, b"h").len(), 1);
 }
 
-/// The expected value was computed from the words of `docs/reference/history.md`, with another program.
+/// The expected hash was computed by a separate program, following the description in `docs/reference/history.md`.
 #[test]
 fn the_hash_is_the_documented_one() {
     let record = AuditRecord {

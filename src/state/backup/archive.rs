@@ -1,10 +1,8 @@
-//! A backup on its way: a tar archive that is made and taken apart piece by piece.
+//! Writes and reads a backup as a streamed tar archive, so that `curl` and `tar` are enough to take and inspect one.
 //!
-//! Purpose: whoever has `curl` and `tar` can take a backup and look into it. Callers: `api` ([`Packing`]), the binary's room
-//! `backup` ([`Unpacking`]).
 //! Invariants:
-//! 1. The length is known before the first byte, so a cut archive is noticed by everybody on the way.
-//! 2. The manifest comes last, after the rows were compared with their checksums.
+//! 1. The length is known before the first byte is sent, so any receiver can detect a truncated archive.
+//! 2. The manifest comes last, after the rows' checksums have been verified.
 
 use std::sync::Arc;
 
@@ -16,33 +14,33 @@ use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_store::Checkpoint;
 
-/// Bytes of a head, and what contents are filled up to.
+/// The tar block size. A header is one block, and file contents are padded to whole blocks.
 const BLOCK: usize = 512;
-/// Zeros that end an archive.
+/// Number of zero bytes that end a tar archive.
 const END: usize = 2 * BLOCK;
-/// Content of one piece.
+/// Maximum number of file bytes in one chunk of the stream.
 const PIECE: usize = 256 * 1024;
 
-/// Makes the archive of a checkpoint.
+/// Streams a store checkpoint as a tar archive.
 pub struct Packing {
     checkpoint: Arc<dyn Checkpoint>,
     manifest: Manifest,
     step: Step,
 }
 
-/// What comes next.
+/// The part of the archive to write next.
 enum Step {
     Folder,
-    /// The file at this place, from its beginning.
+    /// The header of the file with this index in the manifest.
     File(usize),
-    /// The rest of it.
+    /// A file's remaining content: the file's index, the next offset, and the checksum so far.
     Content(usize, u64, Box<Xxh3>),
     Manifest,
     Done,
 }
 
 impl Packing {
-    /// Of `checkpoint`; `about` says what it is, without its files.
+    /// Creates a writer for `checkpoint`. `about` supplies all manifest fields except the file list.
     #[must_use]
     pub fn new(checkpoint: Arc<dyn Checkpoint>, about: Manifest) -> Self {
         let listed = |file: &punctual_store::CheckpointFile| Listed {
@@ -58,13 +56,13 @@ impl Packing {
         }
     }
 
-    /// What it is, as far as it is known: sums come with the files.
+    /// Returns the manifest so far. A file's checksum is filled in once the file has been written.
     #[must_use]
     pub const fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Bytes of the whole archive.
+    /// Size of the whole archive in bytes.
     #[must_use]
     pub fn total(&self) -> u64 {
         let entry = |len: u64| width::to_u64(BLOCK) + len + width::to_u64(filling(len));
@@ -73,10 +71,10 @@ impl Packing {
         files.fold(entry(0), u64::saturating_add) + entry(manifest) + width::to_u64(END)
     }
 
-    /// The next piece; `None` after the last. Blocks on the disk.
+    /// Returns the next chunk of the archive, or `None` at the end. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`], [`Fault::Storage`]. There is no backup then.
+    /// [`Fault::Corrupt`] or [`Fault::Storage`]. The backup is then unusable.
     pub fn piece(&mut self) -> Result<Option<Vec<u8>>, Fault> {
         let at = self.manifest.taken_at.millis() / 1_000;
         let time = u64::try_from(at).unwrap_or(0);
@@ -95,7 +93,7 @@ impl Packing {
             },
             Step::Content(place, offset, sum) => self.content(place, offset, sum)?,
             Step::Manifest => {
-                // What the sums say is that nothing changed since; that it was good, only this says.
+                // File checksums only detect later changes. This check shows that the data was intact to begin with.
                 self.checkpoint.verify()?;
                 let text = self.manifest.render().into_bytes();
                 let len = width::to_u64(text.len());
@@ -143,7 +141,7 @@ impl Packing {
     }
 }
 
-/// Zeros after a content of `len` bytes.
+/// Number of zero bytes that pad `len` bytes of content to a whole block.
 fn filling(len: u64) -> usize {
     let over = width::to_usize(len) % BLOCK;
     (BLOCK - over) % BLOCK
@@ -165,35 +163,35 @@ fn head(name: &str, len: u64, kind: EntryType, time: u64) -> Result<Vec<u8>, Fau
     Ok(header.as_bytes().to_vec())
 }
 
-/// Takes an archive apart while it arrives.
+/// Parses a backup archive incrementally, as its bytes arrive.
 #[derive(Debug, Default)]
 pub struct Unpacking {
-    /// As much of a head as is there.
+    /// The bytes of the current tar header received so far.
     head: Vec<u8>,
-    /// Content still to come, and zeros behind it.
+    /// Number of content bytes of the current file that have not arrived yet.
     left: u64,
     filling: usize,
 }
 
-/// What was found.
+/// A parsed part of a backup archive.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Part<'a> {
     /// A file begins; its content follows.
     Begins {
-        /// Its path, as written.
+        /// The file's path in the archive.
         name: String,
-        /// Its length.
+        /// The file's length in bytes.
         len: u64,
     },
-    /// More of it.
+    /// The next bytes of the current file.
     Content(&'a [u8]),
 }
 
 impl Unpacking {
-    /// Takes the next part from the front of `bytes`; `None` when more have to come.
+    /// Consumes the next part from the front of `bytes`. Returns `None` if more input is needed.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`] for anything that is no archive of [`Packing`].
+    /// [`Fault::Corrupt`] if the input is not an archive written by [`ArchiveWriter`].
     pub fn part<'a>(&mut self, bytes: &mut &'a [u8]) -> Result<Option<Part<'a>>, Fault> {
         while !bytes.is_empty() {
             if self.left > 0 {

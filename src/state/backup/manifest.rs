@@ -1,8 +1,7 @@
-//! The list of a backup's files, and what they are a backup of.
+//! Reads and writes a backup's manifest, which lists the files and identifies the cluster and log position.
 //!
-//! Callers: [`super::archive`] writes it; the binary's room `backup` reads it.
-//! Format: text, for people too. A head line with the format's number; `<word> <value>` for each fact;
-//! `file <name> <length> <XXH3 sum>` for each file; `sum <XXH3 sum of the lines before>`.
+//! The format is human-readable text: a header line with the format version, `<name> <value>` for each field,
+//! `file <name> <length> <XXH3 sum>` for each file, and finally `sum <XXH3 sum of the lines before>`.
 
 use std::fmt::Write as _;
 
@@ -12,9 +11,9 @@ use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_store::is_plain_file_name;
 
-/// Its own name in a backup.
+/// File name of the manifest in a backup.
 pub const NAME: &str = "manifest";
-/// The folder of the files that it lists.
+/// The folder that contains the files listed in the manifest.
 pub const FOLDER: &str = "state";
 
 const HEAD: &str = "punctual backup, format ";
@@ -24,37 +23,37 @@ const FORMAT: &str = "1";
 pub struct Manifest {
     /// Name of the cluster.
     pub cluster: String,
-    /// The number that it drew; 0: none yet.
+    /// The cluster's random id, or 0 if it has none yet.
     pub cluster_id: u64,
-    /// The last entry in the backup, as tokens and `X-Log-Index` count.
+    /// Log index of the last entry in the backup, in the numbering of fencing tokens and `X-Log-Index`.
     pub index: u64,
-    /// Replicated time after it.
+    /// Log time after the last entry.
     pub log_time: Timestamp,
-    /// The clock of the node that made the backup.
+    /// Wall-clock time of the backup, on the node that made it.
     pub taken_at: Timestamp,
-    /// Version of that node.
+    /// Punctual version of the node that made the backup.
     pub version: String,
-    /// Feature level of the cluster: what a build must read.
+    /// The cluster's feature level. A build must support this level to read the backup.
     pub level: u16,
-    /// Zone data that the schedules were planned with.
+    /// The time zone data release that the schedules were planned with.
     pub zones: String,
-    /// In order of their names.
+    /// The backup's files, sorted by name.
     pub files: Vec<Listed>,
 }
 
-/// One file.
+/// A file listed in the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name in [`FOLDER`].
+    /// The file's name in [`FOLDER`].
     pub name: String,
-    /// Bytes.
+    /// The file's length in bytes.
     pub len: u64,
-    /// XXH3 of them.
+    /// XXH3 checksum of the file's content.
     pub sum: u64,
 }
 
 impl Manifest {
-    /// As text. Its length does not depend on the sums.
+    /// Formats the manifest as text. The text's length does not depend on the checksum values.
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = format!(
@@ -77,10 +76,10 @@ impl Manifest {
         text
     }
 
-    /// Reads it.
+    /// Parses a manifest and verifies its checksum.
     ///
     /// # Errors
-    /// [`Fault::UnknownFormat`] for one of a newer build; [`Fault::Corrupt`].
+    /// [`Fault::UnknownFormat`] if a newer build wrote the manifest, or [`Fault::Corrupt`] if it is damaged.
     pub fn parse(bytes: &[u8]) -> Result<Self, Fault> {
         let damaged = || Fault::corrupt("the backup's manifest is damaged");
         let text = str::from_utf8(bytes).map_err(|_| damaged())?;
@@ -91,7 +90,7 @@ impl Manifest {
             None => return Err(damaged()),
         }
         let manifest = Self::read(text).ok_or_else(damaged)?;
-        // Whatever was edited, cut or repeated renders to another text.
+        // If any line was edited, removed or repeated, rendering the parsed manifest gives different text.
         match manifest.render() == text {
             true => Ok(manifest),
             false => Err(damaged()),
@@ -127,7 +126,7 @@ impl Manifest {
         Some(read)
     }
 
-    /// Bytes of all files.
+    /// Total size of all files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let lengths = self.files.iter().map(|file| file.len);

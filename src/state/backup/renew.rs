@@ -1,13 +1,11 @@
-//! A new cluster that goes on from the state of an old one.
+//! Converts the state in a backup into the initial state of a new cluster. It replaces the membership, moves log
+//! indexes forward and expires all leases. The normal rules handle work that became due since the backup.
 //!
-//! Purpose: what a restore changes in the state, and nothing else: who belongs to the cluster, which numbers it gives, and that
-//! nobody holds a lease. Everything else is as it was, and the ordinary rules decide about what became due since.
-//! Callers: the binary's room `backup`, on a copy that no node uses yet.
 //! Invariants:
-//! 1. Every number that the new cluster gives (token, id, revision) is above every one that was ever given, also after the
-//!    backup, and by another cluster that was restored from it.
-//! 2. No worker holds a lease: each is over when the first leader takes office, and is ended by it in the ordinary way, command
-//!    by command, with retries, dead letters and limits.
+//! 1. Every fencing token, id and revision of the new cluster exceeds all earlier ones, including those issued after
+//!    the backup or by another cluster restored from it.
+//! 2. Every lease has expired when the first leader is elected. That leader ends them with ordinary commands, so
+//!    retries, dead letters and limits apply.
 
 use bytes::Bytes;
 
@@ -20,60 +18,59 @@ use punctual_model::lease::Lease;
 use punctual_store::log::Position;
 use punctual_store::{Family, View, WriteBatch, keys, value};
 
-/// More entries than any cluster writes in a millisecond, over the days.
+/// More log entries per millisecond than any cluster can sustain.
 const ENTRIES_A_MILLISECOND: u64 = 1_024;
-/// By less than this the clocks of the old leader and of the machine that restores differ.
+/// Assumed maximum difference between the clocks of the old leader and the restoring machine.
 const CLOCKS_DIFFER: Millis = Millis::days(1);
-/// Every number in an answer stays below this.
+/// Exclusive upper limit for integers in API responses, so that JSON clients can represent them exactly.
 const INTEGER_END: u64 = 1 << 53;
 
-/// The new cluster.
+/// Parameters of the cluster that a restore creates.
 #[derive(Clone, Debug)]
 pub struct New {
-    /// Its number, drawn at random.
+    /// The new cluster's random id.
     pub cluster_id: u64,
-    /// Its first node.
+    /// Id of the new cluster's first node.
     pub node: u64,
-    /// The list of members that holds this node alone, in Raft's own form.
+    /// The encoded Raft membership, which contains only the first node.
     pub members: Bytes,
-    /// What time it is.
+    /// The current wall-clock time.
     pub wall: Timestamp,
 }
 
-/// What to write, and what it means.
+/// The writes that prepare a restored state, and a summary of their effect.
 #[derive(Clone, Debug)]
 pub struct Renewed {
-    /// All of it, to be written in one piece.
+    /// The changes to the store, which must be written atomically.
     pub writes: WriteBatch,
     /// The last entry in the state: the log begins after it.
     pub position: Position,
-    /// The number that `position` stands for from now on; all that are given later are above it.
+    /// The public log index that `position` now maps to. All later fencing tokens are larger.
     pub token: u64,
-    /// Who held what.
+    /// The leases that were active when the backup was taken.
     pub leased: Vec<Held>,
 }
 
-/// A lease that ends by the restore.
+/// A lease that the restore ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     /// The tenant's name.
     pub tenant: String,
-    /// What ran.
     pub execution: ExecutionId,
     /// The queue's name.
     pub queue: String,
-    /// Who ran it.
+    /// The worker that held the lease.
     pub worker: WorkerId,
-    /// Which attempt.
     pub attempt: u32,
-    /// The token that counts no more.
+    /// The lease's fencing token, which is no longer valid.
     pub fencing_token: u64,
 }
 
-/// Plans what makes the state in `view` that of a new cluster.
+/// Computes the writes that turn the state in `view` into the initial state of a new cluster.
 ///
 /// # Errors
-/// [`Fault::Invariant`] for a state in which nothing ever happened, and when no numbers are left; any fault of reading.
+/// [`Fault::Invariant`] if the state has no applied entry or log indexes are exhausted. Any fault from reading the
+/// store.
 pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     let mut state = Resident::load(view)?;
     let Some(position) = state.applied.position else {
@@ -97,7 +94,7 @@ pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     state.cluster.id = new.cluster_id;
     state.cluster.recorded_members.clear();
     if state.feed.retention.is_some() {
-        // Consumers may have seen events that are undone now: all of them must begin anew.
+        // Feed consumers may have seen events that the restore undoes, so they must all start again.
         state.feed.from = token;
         state.feed.stretches.clear();
         writes.put(
@@ -116,8 +113,8 @@ pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     })
 }
 
-/// Where the new cluster's numbers begin: above all that can have been given since `last`, which was at `log_time`. No counter
-/// inside the backup could know that.
+/// Returns a log index above any that the old cluster could have reached since index `last` at `log_time`. It is
+/// estimated from the elapsed time, because the backup has no record of later entries.
 fn first_token(last: u64, log_time: Timestamp, wall: Timestamp) -> Result<u64, Fault> {
     let since = wall.plus(CLOCKS_DIFFER).since(log_time);
     let token = last.saturating_add(since.0.saturating_mul(ENTRIES_A_MILLISECOND));
@@ -142,8 +139,8 @@ fn held(state: &Resident, lease: &Lease) -> Held {
     }
 }
 
-/// The same lease without any time: what is received in the new cluster comes too late for it. The bound of the execution as a
-/// whole stays, because time went on.
+/// Returns an already expired copy of the lease, so that any report to the new cluster is too late. The execution's
+/// overall deadline is kept, because real time has continued to pass.
 fn over(lease: &Lease) -> Lease {
     Lease {
         request_id: None,

@@ -1,4 +1,4 @@
-//! A backup's way from one state into another, and what may happen to it on the way.
+//! Tests archiving and restoring a backup, including truncated and corrupted archives.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ fn packed(store: &MemStore) -> Vec<u8> {
     archive
 }
 
-/// The files of an archive that arrives in pieces of `size` bytes.
+/// Extracts the files of an archive, reading it in chunks of `size` bytes.
 fn unpacked(archive: &[u8], size: usize) -> Result<Files, Fault> {
     let (mut unpacking, mut files, mut last) = (Unpacking::default(), Files::new(), String::new());
     for mut piece in archive.chunks(size) {
@@ -124,7 +124,7 @@ fn any_flipped_bit_of_a_manifest_is_found_and_a_newer_one_is_named() {
     assert!(matches!(fault, Fault::UnknownFormat(_)), "{fault}");
 }
 
-/// The state of `world` in a store of its own, renewed a day later.
+/// Backs up `world` and restores it into a new store one day later.
 fn restored(world: &World) -> (Arc<MemStore>, Renewed) {
     let files = unpacked(&packed(&world.store), 4_096).expect("an archive");
     let store = MemStore::new();
@@ -147,7 +147,7 @@ fn restored(world: &World) -> (Arc<MemStore>, Renewed) {
     (Arc::new(store), renewed)
 }
 
-/// Applies `commands` of the first leader as the entry after `last`.
+/// Applies `commands` in a new term, as the log entry after `last`.
 fn apply(
     replica: &Replica,
     last: &mut Position,
@@ -196,7 +196,7 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
     let office = Command::Admin(AdminCommand::TakeOffice(TakeOffice { node: 4 }));
     apply(&replica, &mut last, now, vec![office.clone()]);
 
-    // Its worker is still at it, and is told at once.
+    // The old worker is still running the job. Its report is rejected immediately.
     let item = ReportItem {
         lease: reference(&old),
         action: complete(),

@@ -1,7 +1,8 @@
-//! When a host has missed its job.
+//! Decides when a host has missed its job in a run on every host.
 //!
-//! A host has `timeouts.start` to claim its job, but only while Punctual would grant it. Pauses and limits change without
-//! touching the job's row, so the job's timer looks at them several times, and the timeout starts again after each hold.
+//! A host has `timeouts.start` to claim its job, but only while no pause or limit blocks the job. Pauses and limits
+//! change without touching the job's row, so the job's timer checks them repeatedly, and the timeout restarts after
+//! each block.
 
 use crate::context::Context;
 use crate::gates::{self, Gate, Hold, Subject};
@@ -12,18 +13,20 @@ use punctual_model::execution::Execution;
 use punctual_model::host::Host;
 use punctual_store::{Family, keys};
 
-/// Looks at the pauses and limits within one `timeouts.start`.
+/// Number of times that pauses and limits are checked within one `timeouts.start`.
 const LOOKS: u64 = 5;
 const LOOK_MIN: Millis = Millis::secs(1);
-/// While a job is held, the time between looks grows up to this.
+/// Maximum interval between checks. The interval grows while a job stays blocked.
 const LOOK_MAX: Millis = Millis::hours(1);
-/// A busy queue is at its limit all the time, so limits stop excusing a host that has been silent for this long.
+/// Limits no longer extend the deadline of a host that has been silent for this long, because a busy queue is always at
+/// its limit.
 const SILENCE_MAX: Millis = Millis::days(1);
 
-/// When the timer of a ready execution must fire next. A time that is not in the future means that it has missed its deadline.
+/// Returns when a ready execution's timer must fire next. A time that is not in the future means that the deadline was
+/// missed.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn next_look(
     context: &Context<'_>,
     job: &mut Execution,

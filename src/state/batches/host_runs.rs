@@ -1,7 +1,8 @@
-//! Runs on every host.
+//! Runs a schedule's job once on every host.
 //!
-//! A run is an ordinary execution of its schedule, so the ledger, overlap policies, notifications and chains apply to it
-//! unchanged. Instead of becoming ready, it starts a batch with the same id, and it ends with that batch.
+//! The whole run is an ordinary execution of its schedule, so occurrence history, overlap policies, notifications and
+//! chains apply to it unchanged. Instead of becoming ready, it starts a batch with the same id, and it ends with that
+//! batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,17 +30,18 @@ use punctual_model::execution::{
 use punctual_model::host;
 use punctual_store::{Family, keys};
 
-/// Failed hosts, and missed hosts, that a run's result names.
+/// Maximum number of failed hosts, and of missed hosts, listed by name in a run's result.
 const NAMED_MAX: usize = 10;
-/// Members of a run that are read: the tenant's hosts and the shared ones, and as many again that are no longer known.
+/// Maximum number of members read for one run. It covers the tenant's hosts and the shared hosts, doubled to allow for
+/// hosts that have since been forgotten.
 const MEMBERS_MAX: usize = 4 * HOSTS.longest();
-/// Replays of replays that are followed to find the hosts that succeeded.
+/// Maximum number of other runs, such as earlier replays, that are searched for hosts that already succeeded.
 const REPLAYS_FOLLOWED: usize = 10;
 
 /// Starts the batch of a run that is due. The run is in no queue or index; the caller writes its row.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<(), Fault> {
     let queue = context.state.queue_name(run.queue).cloned();
     let queue = queue.ok_or_else(|| Fault::invariant(format!("{} has no queue", run.id)))?;
@@ -77,7 +79,7 @@ fn open_run(context: &Context<'_>, batch: &JobBatch) -> Result<Option<Execution>
     context.get(Family::Live, &keys::execution(batch.tenant, &batch.id))
 }
 
-/// The run of a batch that still starts hosts. A run that ends earlier cancels its batch.
+/// Reads the run of a batch that is still starting hosts. The run must be open, because ending it cancels the batch.
 fn run_of(context: &Context<'_>, batch: &JobBatch) -> Result<Execution, Fault> {
     open_run(context, batch)?
         .ok_or_else(|| Fault::invariant(format!("batch {} has no open run", batch.id)))
@@ -98,7 +100,7 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     }
     let mut succeeded = succeeded_before(context, &run)?;
     if context.has(feature::HOST_RUN_GUARANTEES) {
-        // A host that is unknown now may be back for the next replay.
+        // Keep the successes of hosts that are unknown now, because they may be back for the next replay.
         names.extend(succeeded.keys().cloned());
     }
     for name in names {
@@ -175,11 +177,11 @@ pub(super) fn may_be_replayed(context: &Context<'_>, batch: &JobBatch) -> Result
         && context.final_execution(batch.tenant, &batch.id)?.is_some())
 }
 
-/// Tells the hosts of a run to stop, and writes the run, which stays open until they have. Returns `false` if the execution is
-/// no run with busy hosts, and so can end at once.
+/// Cancels a run's jobs on all hosts, and writes the run, which stays open until they have stopped. Returns `false` if
+/// the execution has no open host jobs and can end immediately.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn stop(
     context: &mut Context<'_>,
     run: &Execution,
@@ -203,7 +205,7 @@ pub(crate) fn stop(
     Ok(true)
 }
 
-/// Takes back the job of a host that has not started it, because too many other hosts have failed.
+/// Cancels a host's job if it has not started, because too many other hosts have failed.
 pub(super) fn withdraw(
     context: &mut Context<'_>,
     batch: &JobBatch,
@@ -224,7 +226,7 @@ pub(super) fn withdraw(
         reason: Some("the run has reached max_failures".to_owned()),
     });
     crate::cancel::withdraw(context, job)?;
-    // It is counted as cancelled either way. Without an execution, it shows as not run.
+    // The member still counts as cancelled. Removing its execution id makes it show as "not run".
     let not_run = Member {
         name: member.name.clone(),
         execution: None,
@@ -289,7 +291,7 @@ pub(super) fn start(
     executions::insert(context, new, Some(links), None).map(|_| Visit::Done)
 }
 
-/// The result of a run.
+/// The JSON result of a run on every host: a message and the number of hosts with each outcome.
 #[derive(Serialize)]
 struct Summary {
     message: String,
@@ -332,8 +334,8 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
     finishing::finish(context, run, end)
 }
 
-/// For example `18 of 20 hosts succeeded; failed: web-3; missed: web-7`. Apply stores this text, so changing it needs a new
-/// feature level.
+/// Summarizes a run, for example `18 of 20 hosts succeeded; failed: web-3; missed: web-7`. The state machine stores
+/// this text, so changing it needs a new feature level.
 fn describe(counts: Counts, members: &[Member]) -> String {
     if members.is_empty() {
         return "no known host has a worker for this job".to_owned();
@@ -368,7 +370,7 @@ fn describe(counts: Counts, members: &[Member]) -> String {
 /// replaying all dead letters must not run it twice.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn check_replay(
     context: &Context<'_>,
     original: &Execution,

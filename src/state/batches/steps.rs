@@ -1,7 +1,8 @@
-//! The steps of a batch: bounded work on its members, its end with the follow-ups, and its removal.
+//! Advances a batch in steps of limited size: it processes the members, submits follow-up jobs when the batch ends, and
+//! finally removes the batch.
 //!
-//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once, and again
-//! only after a replayed member has failed.
+//! Invariant: one command both creates a follow-up and records it in the batch's row. So a follow-up is submitted once,
+//! and again only after a replayed member has failed.
 
 use super::{expire, host_runs, put_member, store};
 use crate::cancel;
@@ -25,15 +26,15 @@ use punctual_model::execution::{
 };
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// How long a step waits that found no room for an execution.
+/// Delay before retrying a step that could not create an execution, for example because of a quota.
 const BLOCKED_FOR: Millis = Millis::secs(10);
 
-/// What became of one member in a task.
+/// The result of processing one member in a batch task.
 pub(super) enum Visit {
     Done,
     /// The task waits at this member until another one ends.
     Waits,
-    /// The task waits at this member for room.
+    /// An execution for this member was rejected, for example by a quota. The task tries again later.
     Blocked(Refusal),
 }
 
@@ -45,7 +46,7 @@ fn load(context: &Context<'_>, tenant: TenantNo, id: &BatchId) -> Result<JobBatc
 /// Takes a batch's next step. Returns whether the batch still had this due entry.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let Ok(id) = BatchId::new(&entry.id) else {
         return Ok(false);
@@ -54,7 +55,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     let Some(mut batch) = found.filter(|batch| batch.due_key == Some(entry.key)) else {
         return Ok(false);
     };
-    // The leader has handed this entry out, so a further step needs a new one.
+    // The leader has consumed this due entry, so a further step needs a new one.
     context.rearm(
         (entry.tenant, DueKind::Batch, &entry.id),
         &mut batch.due_key,
@@ -84,7 +85,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     Ok(true)
 }
 
-/// Up to `max` members of a batch, after the one with this name.
+/// Reads up to `max` members of a batch, starting after the member named `after`.
 pub(super) fn members(
     context: &Context<'_>,
     batch: &JobBatch,
@@ -163,7 +164,8 @@ fn cancel_member(
     Ok(Visit::Done)
 }
 
-/// The history row of a member that a retry replays: it failed, or was cancelled because a dependency did not end as required.
+/// Returns a member's history row if a retry should replay it: it failed, or was cancelled because of an unmet
+/// dependency.
 fn to_retry(
     context: &Context<'_>,
     batch: &JobBatch,
@@ -180,14 +182,15 @@ fn to_retry(
     let found = context.final_execution(batch.tenant, id)?;
     let found = found.map(|(class, bucket, done)| ((class, bucket), done));
     Ok(found.filter(|(_, done)| {
-        // A chosen id may belong to another execution by now.
+        // A client-chosen id may have been reused by another execution.
         let membership = done.execution.membership();
         membership.is_some_and(|own| own.batch == batch.id && own.name == member.name)
             && (!is_cancelled || done.reason == FinalReason::DependencyUnmet)
     }))
 }
 
-/// Whether a retry may find something to replay. It reads one page of members, and assumes so for the others.
+/// Whether a retry may find a member to replay. Only one page of members is read; cancelled members beyond it are
+/// assumed to be replayable.
 pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<bool, Fault> {
     let counts = batch.counts;
     if counts.failed() > 0 || counts.cancelled == 0 || !context.has(feature::BATCH_REPEATS) {
@@ -195,7 +198,7 @@ pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<b
     }
     let mut unseen = counts.cancelled;
     for member in members(context, batch, None, STEP_MEMBERS)? {
-        // No member has failed, so one that runs only after a failure would be cancelled again.
+        // No member has failed, so a member that runs only after a failure would be cancelled again.
         let awaited = to_retry(context, batch, &member)?.map(|(_, done)| done.execution.awaited);
         if awaited.is_some_and(|own| own.is_none_or(|own| own.after.run_if != RunIf::Failed)) {
             return Ok(true);
@@ -205,8 +208,8 @@ pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<b
     Ok(unseen > 0)
 }
 
-/// A member that can never be replayed, such as one whose history has expired, stays failed. A dependent comes after its
-/// dependencies in the batch, so its replay waits for theirs.
+/// Replays one failed member. A member that cannot be replayed, for example because its history has expired, stays
+/// failed. Dependents come after their dependencies in the batch, so their replays wait in the right order.
 fn retry(context: &mut Context<'_>, batch: &JobBatch, member: &Member) -> Result<Visit, Fault> {
     if let Some(original) = to_retry(context, batch, member)?
         && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, original, (false, None))?
@@ -277,10 +280,11 @@ fn submit(
     executions::create_linked(context, new, Some(Box::new(links)))
 }
 
-/// Deletes up to `max` members of a batch, and the batch with the last of them. From now on it counts as absent.
+/// Deletes up to `max` members of a batch, and the batch itself after the last member. The batch is treated as absent
+/// from the first call on.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn remove(
     context: &mut Context<'_>,
     mut batch: JobBatch,

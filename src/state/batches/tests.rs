@@ -1,4 +1,4 @@
-//! Batches, from their creation to their removal.
+//! Tests batches, from their creation to their removal.
 
 use crate::testkit::{
     TENANT, World, a_batch, a_follower, a_host, a_put, by_anyone, queue_id, submission,
@@ -23,7 +23,7 @@ use punctual_store::{Family, keys};
 
 const ALL: [RunIf; 3] = [RunIf::Succeeded, RunIf::Failed, RunIf::Ended];
 
-/// The conditions of the follow-ups that are open, oldest first.
+/// Returns the `run_if` conditions of the batch's open follow-up jobs, oldest first.
 fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
     let recorded = world.batch(id).follow_ups;
     let mut open = world.all_open();
@@ -42,7 +42,7 @@ fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
     open.iter().map(|row| condition(&row.id)).collect()
 }
 
-/// [`follow_ups`], which then succeed.
+/// Completes all open executions, and returns the conditions of the follow-ups among them.
 fn run_follow_ups(world: &mut World, id: &BatchId) -> Vec<RunIf> {
     let conditions = follow_ups(world, id);
     for row in world.all_open() {
@@ -121,7 +121,7 @@ fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
         .must_have_ended(&members[1])
         .replayed_as
         .expect("a replay");
-    // Neither of these takes a member's place.
+    // Neither of these forced replays replaces a member of the batch.
     for member in &members {
         let extra = world.replayed(member, true);
         world.dead_letter(&extra);

@@ -1,4 +1,4 @@
-//! When a brake engages and opens, and whom it spares.
+//! Tests when a circuit breaker engages and recovers, and which failures do not use up an attempt.
 
 use super::*;
 use crate::testkit::*;
@@ -15,7 +15,7 @@ fn scope() -> BrakeScope {
     BrakeScope::Kind(template().kind)
 }
 
-/// It engages at three failures of four.
+/// Configures a circuit breaker that engages when three of the last four attempts fail.
 fn set(world: &mut World, is_manual: bool) {
     world.put_brake(
         scope(),
@@ -124,7 +124,7 @@ fn it_opens_in_steps_that_take_their_time_and_falls_back_on_failures() {
         assert_eq!(one(&mut world, action), state);
     }
     for step in 0..STEPS {
-        // A step takes five seconds.
+        // Each recovery step takes five seconds.
         for _ in 0..3 {
             one(&mut world, complete());
             assert_eq!(brake(&world).rate().unwrap().count, 1 << step);

@@ -1,4 +1,4 @@
-//! Cancellation in every state.
+//! Tests cancelling an execution in each of its states.
 
 use super::*;
 use crate::testkit::*;

@@ -1,7 +1,7 @@
-//! The step of a join: it waits for the parents, or runs or skips the schedule.
+//! Decides, for one scheduled time, whether a chained schedule keeps waiting for its parents, runs, or is skipped.
 //!
-//! Invariant: every nominal time of a schedule's first parent gets one outcome. A time that only other parents have gets
-//! none. If all parents defined its times, two of them could skip the same range, and it would be recorded twice.
+//! Invariant: every scheduled time of a schedule's first parent gets one outcome. A time that only other parents have
+//! gets none. If all parents defined the times, two of them could skip the same range, and it would be recorded twice.
 
 use super::parents::{self, Prospect, Prospects};
 use super::{WAIT, joins, outcome, recorded};
@@ -22,14 +22,15 @@ use punctual_model::operation::OperationState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// A waiting join looks at its parents again within these times, because pauses, edits and deletions send no report.
+/// Minimum interval at which a waiting join checks its parents. Joins poll because pauses, edits and deletions send no
+/// report.
 const LOOK_MIN: Millis = Millis::secs(10);
 const LOOK_MAX: Millis = Millis::hours(1);
 
 /// Takes a join's next step. Returns whether the join still had this due entry.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let found: Option<Join> = context.get(Family::Live, &keys::join(entry.tenant, &entry.id))?;
     let Some(mut join) = found.filter(|join| join.due_key == Some(entry.key)) else {
@@ -41,7 +42,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         None,
     );
     let found = schedules::load(context, join.tenant, &join.schedule)?;
-    // Only news of a parent may revive a skipped run. An edit that came meanwhile must not run it weeks late.
+    // Only a report from a parent may revive a skipped run. An edit made in the meantime must not run it weeks late.
     let is_timer = join.is_dormant || join.skipped_at.map(|at| at.plus(WAIT)) == Some(entry.key.at);
     let has_expired = (is_timer || join.has_run) && context.has(feature::CHAIN_LOOKUPS);
     let due_at = match found.filter(|(schedule, _)| schedule.incarnation == join.incarnation) {
@@ -87,7 +88,8 @@ fn decide(
         join.wakes_until = None;
     }
     if !join.is_inherited {
-        // An edit can put a parent first that has already reported, perhaps a time that is decided.
+        // An edit can move a parent to first place after that parent has reported, perhaps for a time that is already
+        // decided.
         let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= status.cursor);
         let is_coming = has_first_reported(join) || prospects.first == Prospect::Expected;
         if is_decided || !is_coming {
@@ -116,7 +118,7 @@ fn decide(
             upstream.unwrap_or_default(),
         );
     };
-    // While a parent can still be revived, its report must find this join and not open another.
+    // Keep the join while a parent may still be replayed or catch up, so that its report does not create a second join.
     let mut states = join.parents.iter().map(|(_, state)| state);
     let is_first_skipped = matches!(states.clone().next(), Some(ParentState::Skipped(..)));
     let can_change = states.any(|state| *state == ParentState::Blocked)
@@ -161,7 +163,7 @@ fn run(
     }
 }
 
-/// How long to wait before the next look; `None` if no parent is running or still to come.
+/// Returns the delay before the parents are checked again, or `None` if no parent is running or expected to run.
 fn next_look(context: &Context<'_>, join: &Join, prospects: Prospects) -> Option<Millis> {
     if prospects.best == Prospect::Expected {
         let age = context.now.since(join.created_at);
@@ -172,7 +174,7 @@ fn next_look(context: &Context<'_>, join: &Join, prospects: Prospects) -> Option
     is_running.then_some(LOOK_MAX)
 }
 
-/// When a skipped join is next looked at; `None` once no parent can be revived.
+/// Returns when to check a skipped join again, or `None` if no parent can run any more and the join can be deleted.
 fn kept_until(context: &Context<'_>, join: &Join) -> Result<Option<Timestamp>, Fault> {
     let until = join.skipped_at.map(|at| at.plus(WAIT));
     if until > Some(context.now) || !context.has(feature::CHAIN_LOOKUPS) {
@@ -193,7 +195,8 @@ const fn has_failed(end: ExecutionState) -> bool {
     matches!(end, ExecutionState::DeadLettered | ExecutionState::Expired)
 }
 
-/// Judges `run_if` by all runs upstream. If it is met, returns the runs that failed above the parents.
+/// Evaluates `run_if` over all upstream runs. If the condition is met, returns the failed runs of the parents'
+/// ancestors.
 fn meets_upstream(
     context: &Context<'_>,
     join: &Join,
@@ -214,7 +217,7 @@ fn meets_upstream(
     Ok(is_met.then(|| failed.map(|(run, _)| run).take(PARENTS.longest()).collect()))
 }
 
-/// Why the schedule must not run, once no parent is running or still to come.
+/// Returns the reason to skip the schedule, or `None` if it should run. No parent may be running or still expected.
 fn objection(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
     let skip = |schedule: &ScheduleId, reason| {
         let schedule = schedule.clone();

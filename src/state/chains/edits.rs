@@ -1,6 +1,6 @@
-//! What an edit of a chained schedule does to the scheduled times that are under way.
+//! Handles the scheduled times that are in progress when a chained schedule is edited.
 //!
-//! Invariant: an edit loses no time that is undecided, and repeats none that is decided.
+//! Invariant: an edit neither loses an undecided time nor repeats a decided one.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +17,17 @@ use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 
-/// The newest times under way for which one edit opens a join.
+/// Maximum number of in-progress scheduled times for which one edit creates a join. The newest times are used.
 const TIMES_MAX: usize = 100;
 
 fn first_parent(schedule: &Schedule) -> Option<&ScheduleId> {
     schedule.spec.rule.parent_ids().first()
 }
 
-/// The cursor of a schedule after an edit, for which the leader has `planned` one.
+/// Returns the schedule's cursor after an edit. `planned` is the cursor that the leader proposed.
 ///
-/// A first parent reports each of its times once, so the cursor need not move while that parent stays. A new first parent may
-/// report times that the schedule has already had.
+/// A first parent reports each of its times once, so the cursor need not move while that parent stays. A new first
+/// parent may report times that the schedule has already decided.
 pub(crate) fn cursor(
     context: &Context<'_>,
     (former, edited): (&Schedule, &Schedule),
@@ -46,11 +46,12 @@ pub(crate) fn cursor(
     }
 }
 
-/// Makes the waiting joins follow a new rule. If the first parent changes, it also opens a join for each time that no parent
-/// will report: those under way above the former first parent, and those that the new one has already started.
+/// Wakes the waiting joins so that they use the edited rule. If the first parent changes, also creates a join for each
+/// time that no parent will report: times in progress upstream of the old first parent, and times that the new one has
+/// already started.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn follow_rule(
     context: &mut Context<'_>,
     (former, edited): (&Schedule, &Schedule),
@@ -102,7 +103,8 @@ fn running(
     Ok(times.into_iter())
 }
 
-/// The times after `cursor` that wait in `parent`, or in the first parents above it, and that `parent` would have reported.
+/// Returns the scheduled times after `cursor` that `parent` has yet to report, because they are waiting in `parent` or
+/// further up its line of first parents.
 fn still_to_come(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -119,7 +121,7 @@ fn still_to_come(
         let by_rule = waiting.iter().filter(|join| join.backfill.is_none());
         let own = by_rule.filter_map(|join| join.run.nominal_at());
         times.extend(own.filter(|at| *at > cursor));
-        // A schedule passes on no time that it had before it got its present first parent.
+        // A schedule does not report times from before it got its current first parent.
         cursor = cursor.max(status.cursor);
         next = first_parent(&schedule).cloned();
     }

@@ -1,6 +1,9 @@
-//! Which schedules follow which: an index in memory, and the checks of a new rule against it.
+//! Maintains the index from each parent schedule to the schedules that run after it, and checks new rules for cycles
+//! and quotas.
 //!
-//! Invariants: a schedule is listed under each parent that its rule names, whether or not that parent exists. There is no cycle.
+//! Invariants:
+//! 1. A schedule is listed under each parent in its rule, whether or not that parent exists.
+//! 2. There are no cycles.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,7 +30,7 @@ impl Resident {
     }
 }
 
-/// Checks that the schedule `id` may get `rule`.
+/// Checks that giving `rule` to the schedule `id` creates no cycle and exceeds no quota.
 ///
 /// # Errors
 /// [`Refusal::ScheduleCycle`] or [`Refusal::QuotaExceeded`].
@@ -61,7 +64,7 @@ pub(crate) fn check(
     }
     let (quota, limit) = (Quota::FollowedSchedules, FOLLOWED_SCHEDULES.max);
     let total = width::to_u64(state.followers.len()) + new_rows - 1;
-    // Below half of the limit no tenant is near its share, and counting takes time.
+    // Skip the slow per-tenant count below half of the limit, where no tenant can exceed its share.
     if total < limit / 2 || !has_shares(state) {
         return within(quota, limit, total);
     }
@@ -99,20 +102,20 @@ fn cycle(
     None
 }
 
-/// Lists a schedule under its parents.
+/// Adds a schedule to the follower list of each of its parents.
 ///
 /// # Errors
-/// None, unless a row cannot be encoded.
+/// A [`Fault`] if a row cannot be encoded.
 pub(crate) fn add(context: &mut Context<'_>, schedule: &Schedule) -> Result<(), Fault> {
     change(context, schedule, |listed| {
         listed.insert(schedule.id.clone())
     })
 }
 
-/// Takes a schedule off the lists of its parents.
+/// Removes a schedule from the follower list of each of its parents.
 ///
 /// # Errors
-/// None, unless a row cannot be encoded.
+/// A [`Fault`] if a row cannot be encoded.
 pub(crate) fn remove(context: &mut Context<'_>, schedule: &Schedule) -> Result<(), Fault> {
     change(context, schedule, |listed| listed.remove(&schedule.id))
 }

@@ -1,4 +1,5 @@
-//! The rows of joins. Each stored join has one entry in the due index, for its next step.
+//! Reads and writes joins, the rows that track a chained schedule's parents for one run. Each stored join has one entry
+//! in the due index, for its next step.
 
 use super::recorded::Times;
 use crate::context::Context;
@@ -10,10 +11,10 @@ use punctual_model::chain::{ChainRun, Join};
 use punctual_model::due::DueKind;
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// A schedule's newest joins that [`newest`] reads.
+/// Maximum number of joins that [`newest`] reads.
 const NEWEST_MAX: usize = 100;
 
-/// A schedule's join for one run.
+/// Reads the join that tracks the schedule's parents for `run`.
 pub(crate) fn find(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -48,7 +49,8 @@ pub(super) fn newest(
     Ok(found)
 }
 
-/// Makes a schedule's joins among `times` take a step. Each wakes the next, so that one command writes only one of them.
+/// Schedules a step for each of the schedule's joins within `times`. Each join wakes the next, so one command writes
+/// only one join.
 pub(super) fn wake(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -81,7 +83,7 @@ pub(crate) fn store(
     context.put(Family::Live, keys::join(join.tenant, &name), &join)
 }
 
-/// Deletes a join.
+/// Deletes a join and its entry in the due index.
 pub(crate) fn remove(context: &mut Context<'_>, mut join: Join) {
     let name = join.run.join_name(&join.schedule);
     context.rearm((join.tenant, DueKind::Join, &name), &mut join.due_key, None);

@@ -1,6 +1,6 @@
-//! Carries out the decision of a join: creates the schedule's execution, or records why the time was skipped.
+//! Carries out the decision for a chained schedule: creates its execution, or records why the time was skipped.
 //!
-//! A backfill's join records no skips. Its time may have an outcome already, and a skip must not stand beside that.
+//! A backfill records no skips, because its scheduled time may already have an outcome.
 
 use super::{Opens, report, report_skip};
 use crate::context::{Context, shift};
@@ -22,7 +22,7 @@ use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord};
 use punctual_store::Family;
 
-/// A skip of the time `at`, or of the range from there that the first parent skipped.
+/// Builds a skip record for the time `at`, or for the whole range if the first parent skipped a range starting there.
 fn skip_record(at: Timestamp, first: Option<&ParentState>) -> SkipRecord {
     let mut record = SkipRecord::single(at, SkipReason::Superseded, None);
     if let Some(ParentState::Skipped(to, count)) = first {
@@ -41,7 +41,7 @@ fn note_decided(context: &Context<'_>, status: &mut ScheduleStatus, at: Option<T
     }
 }
 
-/// Writes the skip of a chained schedule to the ledger, in the bucket of `skipped_at`.
+/// Writes a chained schedule's skip to the occurrence history, in the bucket for `skipped_at`.
 fn write_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -86,7 +86,8 @@ pub(super) fn skip(
     (cause, is_kept): (ParentSkip, bool),
 ) -> Result<(), Fault> {
     let has_lookups = context.has(feature::CHAIN_LOOKUPS);
-    // A parent's own skip, such as a holiday, is that parent's news. A schedule that waits for failures usually finds none.
+    // Do not notify if the parent itself was skipped, such as on a holiday, or if the schedule only runs after failures
+    // and there was none.
     let is_news = is_kept || cause.reason == ParentReason::Missing;
     let record = join.run.nominal_at().map(|at| SkipRecord {
         parent: Some(Box::new(cause)),
@@ -158,7 +159,7 @@ fn skip_alone(
     status: &mut ScheduleStatus,
     record: &SkipRecord,
 ) -> Result<(), Fault> {
-    // Parents end in any order, so a range of skips could enclose a time that runs.
+    // Do not merge this skip with others. Parents end in any order, so a merged range could include a time that runs.
     status.last_skip = None;
     skips::record(context, schedule, status, record)?;
     status.last_skip = None;
@@ -182,8 +183,8 @@ pub(super) fn supersede(
     schedules::store_status(context, schedule, status)
 }
 
-/// Runs the schedule, unless its own pause, overlap policy or quota prevents that. Returns `false` if the join must try
-/// again later, as that of a backfill does.
+/// Runs the schedule, unless its own pause, overlap policy or quota prevents that. Returns `false` if a backfill was
+/// blocked and must try again later.
 pub(super) fn run(
     context: &mut Context<'_>,
     join: &Join,

@@ -1,4 +1,5 @@
-//! Brings what a join knows of its parents up to date, and finds out whether it must wait for them.
+//! Refreshes the parent states stored in a join, and determines whether the chained schedule must keep waiting for
+//! them.
 
 use super::recorded::{self, Times};
 use super::{WAIT, joins};
@@ -14,23 +15,24 @@ use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::ScheduleState;
 use punctual_store::{Direction, Family, keys};
 
-/// Ancestors that are asked whether a parent will still run. Beyond them, the join waits.
+/// Maximum number of ancestors examined to predict whether a parent will run. For longer chains, the join keeps
+/// waiting.
 const ANCESTORS_MAX: usize = 64;
 
-/// Whether a parent that has reported nothing can still get an execution for a join.
+/// How likely it is that a parent that has not reported yet will still run for the join's scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Prospect {
     Never,
-    /// It is paused and may catch up, or the join has waited as long as it may.
+    /// The parent is paused and may catch up, or the join has reached its maximum waiting time.
     Perhaps,
     Expected,
 }
 
-/// The prospects of the parents that a join has no run of.
+/// Summarizes whether the parents that have not run yet are still expected to run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Prospects {
     pub(super) first: Prospect,
-    /// The best one, including that of the first parent.
+    /// The highest likelihood among all parents, including the first.
     pub(super) best: Prospect,
     /// A parent can still run within the join's window, and so within the windows of all later joins.
     pub(super) is_window_open: bool,
@@ -66,7 +68,8 @@ pub(super) fn refresh(
         let is_settled = matches!(state, ParentState::Ended(_, ExecutionState::Succeeded));
         if state == ParentState::Awaited || (is_window && !is_settled) {
             let prospect = prospect(context, join, parent, times.as_ref())?;
-            // A time that the first parent did not report to this join was decided before, or is not the schedule's.
+            // Do not look up the first parent's run. If it did not report this time, the time is already decided or
+            // does not belong to this schedule.
             let may_look_up =
                 context.has(feature::CHAIN_LOOKUPS) && (position > 0 || join.is_inherited);
             if prospect == Prospect::Expected {
@@ -89,7 +92,7 @@ pub(super) fn refresh(
     Ok(prospects)
 }
 
-/// `times` is `None` in a manually triggered run.
+/// Predicts whether `parent` will still run. `times` is `None` for a manually triggered run.
 fn prospect(
     context: &Context<'_>,
     join: &Join,
@@ -105,7 +108,7 @@ fn prospect(
     })
 }
 
-/// Follows the first parents up to the schedule that has its own times.
+/// Predicts whether `parent` will run, by following first parents up to the schedule that has a time-based rule.
 fn prospect_by_rules(
     context: &Context<'_>,
     join: &Join,

@@ -1,8 +1,9 @@
-//! Looks up what became of a schedule's runs.
+//! Looks up the outcomes of a schedule's runs, for the schedules chained after it.
 //!
-//! A join normally learns of its parents from their reports. It needs these lookups when a parent ran before the join
-//! existed, when a parent's time differs from the join's, and for schedules further upstream. They read open executions, the
-//! schedule's recent outcomes and its ledger, so they are complete within the retention periods.
+//! A join normally learns about its parents from their reports. It needs these lookups when a parent ran before the
+//! join existed, when a parent's time differs from the join's, and for schedules further upstream. They read open
+//! executions, the schedule's recent outcomes and its occurrence history, so they are complete within the retention
+//! periods.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -24,10 +25,11 @@ use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::ScheduleStatus;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// Scheduled times, both ends included.
+/// An inclusive range of scheduled times.
 pub(crate) type Times = RangeInclusive<Timestamp>;
 
-/// The times of the parent at `position` in `rule` that can feed a run at one of `times`.
+/// Widens `times` by the window of the parent at `position` in `rule`. A parent run in the returned range can satisfy
+/// the follower.
 pub(super) fn parent_times(rule: &RuleSpec, position: usize, times: &Times) -> Times {
     let window = rule.parent_window(position);
     times.start().minus(window)..=times.end().plus(window)
@@ -37,14 +39,14 @@ pub(super) fn parent_times(rule: &RuleSpec, position: usize, times: &Times) -> T
 struct Candidate {
     at: Timestamp,
     state: ParentState,
-    /// Log time of its end; of its start if it is open.
+    /// Log time at which the run ended, or at which it was created if it is still open.
     changed_at: Timestamp,
 }
 
 /// The state of a schedule's latest run among `times`.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn latest(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -60,7 +62,7 @@ pub(crate) fn latest(
             changed_at: join.skipped_at?,
         })
     }));
-    // Within a window, reports do not reach the join, so it must see a backfill that is under way.
+    // A parent with a window sends no reports to the join, so a running backfill must outrank an earlier success.
     let is_window = times.start() < times.end();
     let rank = |state: &ParentState| match state {
         ParentState::Running(_) if is_window => 3,
@@ -73,7 +75,8 @@ pub(crate) fn latest(
     Ok(best.map(|run| run.state))
 }
 
-/// A schedule's executions that can be the latest among `times`, and some outside them.
+/// Collects candidates for the schedule's latest execution within `times`. The result may include executions outside
+/// that range.
 fn executions(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -115,7 +118,7 @@ fn executions(
 /// The finished executions of a scheduled time.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn finished(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -138,7 +141,7 @@ fn status_of(
     context.get(Family::Live, &keys::status(tenant, id))
 }
 
-/// The executions of the latest scheduled time that ran among `times`, in one bucket of the ledger.
+/// Searches one bucket of the occurrence history for the executions of the latest scheduled time within `times`.
 fn in_ledger(
     context: &Context<'_>,
     (class, bucket): Place,
@@ -177,7 +180,7 @@ fn in_ledger(
     let mut found = Vec::new();
     for (at, execution, cause, state, changed_at) in rows {
         if cause == Cause::Replay {
-            // The ledger lists the replay of a manual run under the time of its creation, which is not a scheduled time.
+            // The history lists the replay of a manual run under its creation time, which is not a scheduled time.
             let key = keys::final_execution(class, bucket, tenant, &execution);
             let done: Option<FinalExecution> = context.get(Family::History, &key)?;
             if done.is_some_and(|done| ChainRun::of(&done.execution).nominal_at().is_none()) {
@@ -213,10 +216,10 @@ fn manual(
     Ok(None)
 }
 
-/// The runs that have ended above a join's parents, nearest first.
+/// Returns the finished runs of the schedules upstream of a join's parents, nearest first.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(super) fn above_parents(
     context: &Context<'_>,
     join: &Join,
@@ -262,7 +265,7 @@ pub(super) fn above_parents(
 /// The latest execution of a scheduled time, if the time has run but not succeeded.
 ///
 /// # Errors
-/// A [`Fault`] of the store.
+/// A [`Fault`] if the store cannot be read.
 pub(crate) fn unsuccessful(
     context: &Context<'_>,
     tenant: TenantNo,

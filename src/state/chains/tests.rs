@@ -1,4 +1,4 @@
-//! Schedules that run after other schedules.
+//! Tests schedules that run after other schedules.
 
 mod crossing;
 
@@ -19,7 +19,7 @@ fn name(id: &str) -> ScheduleId {
     ScheduleId::new(id).expect("a name")
 }
 
-/// A schedule without parents fires every minute.
+/// Creates the given schedules with their parents. A schedule without parents fires every minute.
 fn chain(schedules: &[(&str, &[&str])]) -> World {
     let mut world = World::with_groups();
     for (id, parents) in schedules {
@@ -35,7 +35,7 @@ fn diamond() -> World {
     chain(&[("a", &[]), ("b", &["a"]), ("c", &["a"]), ("d", &["b", "c"])])
 }
 
-/// The only open execution of a schedule, once all steps are taken.
+/// Processes all due work, then returns the schedule's only open execution.
 fn only_run(world: &mut World, id: &str) -> ExecutionId {
     world.settle();
     let open = world.status(id).open;
@@ -178,7 +178,7 @@ fn with_different_rules_the_first_parent_gives_the_nominal_times() {
     world.put_seen(later);
     world.tick("a", 1);
     run_all(&mut world, &["a"]);
-    // The parent `b` fires minute 2 late, and has minute 3 alone.
+    // The parent `b` fires late for minute 2, and is the only parent to fire for minute 3.
     world.tick("a", 2);
     run_all(&mut world, &["a"]);
     world.tick("b", 2);

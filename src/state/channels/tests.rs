@@ -1,4 +1,4 @@
-//! Which channel hears of what, and when a channel counts as failing.
+//! Tests which channels receive which notifications, and when a channel counts as failing.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn subscribe(world: &mut World, subscriber: Subscriber, notify: Notify) {
     world.one(PutSubscription { subscriber, notify }.into());
 }
 
-/// The channels `ops` and `pager`; the tenant names `ops`.
+/// Creates the channels `ops` and `pager`, and subscribes the default tenant to `ops`.
 fn world() -> World {
     let mut world = World::new();
     world.raise_level(3);

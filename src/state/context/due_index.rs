@@ -1,4 +1,4 @@
-//! The due index: what has to happen at which time.
+//! Updates the due index, which has one entry for each object that waits for a point in time.
 
 use super::Context;
 use punctual_base::ids::TenantNo;
@@ -8,7 +8,8 @@ use punctual_model::due::{DueEntry, DueKey, DueKind};
 use punctual_store::due;
 
 impl Context<'_> {
-    /// Puts an entry into the due index and tells the leader. The owner has removed its former entry, and stores the result.
+    /// Adds an entry to the due index and notifies the leader. The caller must have removed the object's previous
+    /// entry, and must store the returned key.
     pub fn arm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, due_at: Timestamp) -> DueKey {
         let key = DueKey::new(self.now, due_at);
         let entry = DueEntry {
@@ -23,7 +24,8 @@ impl Context<'_> {
         key
     }
 
-    /// Moves an owner's entry to `at`, or removes it. An entry that is due already stays if `at` is due too.
+    /// Moves an object's due entry to `at`, or removes it if `at` is `None`. The entry stays if both times are already
+    /// due.
     pub fn rearm(
         &mut self,
         (tenant, kind, id): (TenantNo, DueKind, &str),
@@ -39,7 +41,7 @@ impl Context<'_> {
         *key = at.map(|at| self.arm(tenant, kind, id, at));
     }
 
-    /// Takes an entry out of the due index. `early`: before its time, so the leader must be told.
+    /// Removes an entry from the due index. Notifies the leader if the entry was not due yet.
     pub fn disarm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, key: DueKey) {
         let entry = DueEntry {
             key,

@@ -1,4 +1,5 @@
-//! Lines: where ready executions wait for a worker, and where they are parked while their concurrency key is full.
+//! Moves executions into and out of ready queues, where they wait for a worker, and parked lists, where they wait for a
+//! free slot of their concurrency key.
 
 use super::{Context, Counted, shift};
 use crate::batches::host_deadlines;
@@ -12,15 +13,15 @@ use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_store::{Family, keys};
 
 impl Context<'_> {
-    /// Puts a ready execution into its ready line, or parks it at its concurrency key when that is full. Sets `state`,
-    /// `state_since`, `line_at` and `parked`, counts it, and arms the deadline that ends it while ready, if it has one. Its
-    /// former due entry is out of the index. The caller writes the row.
+    /// Makes an execution ready: adds it to its ready queue, or parks it if its concurrency key is full. Also updates
+    /// the counts and sets the timer for its deadline, if any. The caller must have removed its previous due entry, and
+    /// writes the row.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn offer(&mut self, execution: &mut Execution, line_at: Timestamp) -> Result<(), Fault> {
         if execution.is_host_run() {
-            // No worker gets it: its batch does the work.
+            // A run on every host is never leased. The members of its batch do the work.
             return crate::batches::host_runs::begin(self, execution);
         }
         execution.state = ExecutionState::Ready;
@@ -47,7 +48,8 @@ impl Context<'_> {
         hold.is_some()
     }
 
-    /// A parked line is in strict order of priority. So work that ages stays in its ready line, where the leader passes it by.
+    /// Whether the execution may be parked. Parked lists are in strict priority order, so jobs in a queue with ageing
+    /// stay in the ready queue, where the leader skips them.
     #[must_use]
     pub fn may_park(&self, execution: &Execution) -> bool {
         self.state
@@ -81,11 +83,11 @@ impl Context<'_> {
         self.count(execution.queue, execution.tenant, Counted::Parked, 1)
     }
 
-    /// Takes a ready execution out of its line (ready or parked), uncounted. `granted`: the leader knows already. The
-    /// start deadline stays for the caller to disarm.
+    /// Removes a ready execution from its ready queue or parked list, and from the counts. Notifies the leader unless
+    /// `granted` is set. The caller removes the start deadline's timer.
     ///
     /// # Errors
-    /// [`Fault::Invariant`] when the counts do not know it.
+    /// [`Fault::Invariant`] if a count would fall below zero.
     pub fn withdraw(&mut self, execution: &Execution, granted: bool) -> Result<(), Fault> {
         let line_at = execution.line_at.unwrap_or(self.now);
         if execution.parked {
@@ -111,11 +113,10 @@ impl Context<'_> {
         self.count(execution.queue, execution.tenant, Counted::Ready, -1)
     }
 
-    /// Takes an execution that no worker has to another queue. Its place is the one that it had: only its line and the counts
-    /// change. The caller writes the row.
+    /// Moves an unleased execution to another queue, keeping its priority and waiting time. The caller writes the row.
     ///
     /// # Errors
-    /// As [`Self::withdraw`].
+    /// As [`Self::dequeue`].
     pub fn change_queue(&mut self, execution: &mut Execution, queue: QueueNo) -> Result<(), Fault> {
         let counted = match execution.state {
             ExecutionState::Ready => {
@@ -134,20 +135,20 @@ impl Context<'_> {
         self.count(queue, execution.tenant, counted, 1)
     }
 
-    /// Moves an execution from its ready line to the parked line of its key (it was offered while the key had room).
+    /// Parks an execution whose concurrency key became full after the execution entered the ready queue.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn park_ready(&mut self, execution: &mut Execution) -> Result<(), Fault> {
         self.withdraw(execution, true)?;
         execution.parked = true;
         self.park(execution)
     }
 
-    /// Moves a parked execution into its ready line; the caller writes the row.
+    /// Moves a parked execution to its ready queue. The caller writes the row.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn promote(&mut self, execution: &mut Execution) -> Result<(), Fault> {
         self.withdraw(execution, true)?;
         execution.parked = false;
@@ -155,7 +156,7 @@ impl Context<'_> {
     }
 }
 
-/// What the leader knows of a ready execution that stands in its line since `line_at`.
+/// Builds the leader's summary of an execution that has been in its ready queue since `line_at`.
 #[must_use]
 pub fn ready_item(execution: &Execution, line_at: Timestamp) -> ReadyItem {
     ReadyItem {
@@ -174,7 +175,7 @@ pub fn ready_item(execution: &Execution, line_at: Timestamp) -> ReadyItem {
     }
 }
 
-/// Bytes of an execution's payload.
+/// Size of an execution's payload in bytes.
 #[must_use]
 pub fn payload_len(execution: &Execution) -> u32 {
     match execution.payload {

@@ -1,6 +1,6 @@
-//! What is held in memory, changed here and written to the store once an entry.
+//! Changes the in-memory state and tracks the changed rows, so that each is written to the store once per log entry.
 //!
-//! Invariant: every way to change a row marks it, so that [`Context::finish`] writes it.
+//! Invariant: every method that changes a row marks it dirty, so that [`Context::finish`] writes it.
 
 use std::collections::BTreeSet;
 
@@ -24,14 +24,14 @@ use punctual_store::txn::Txn;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, keys};
 
-/// Most queues in a cluster.
+/// Maximum number of queues in a cluster.
 pub const QUEUES_MAX: u64 = punctual_base::limits::QUEUES_MAX.max;
-/// Names of deleted queues that are kept; one more, and the queue that was created first is forgotten.
+/// Maximum number of deleted queues whose names are kept. Beyond this, the earliest created queue is forgotten.
 pub const DELETED_QUEUES_MAX: usize = 10_000;
-/// Most tenants in a cluster.
+/// Maximum number of tenants in a cluster.
 pub const TENANTS_MAX: u64 = punctual_base::limits::TENANTS_MAX.max;
 
-/// Rows of memory that the entry changed.
+/// The in-memory rows that the current entry has changed.
 #[derive(Debug, Default)]
 pub(super) struct Dirty {
     cluster: bool,
@@ -49,7 +49,7 @@ pub(super) struct Dirty {
 }
 
 impl Context<'_> {
-    /// The number of a tenant.
+    /// Looks up a tenant's internal number by name.
     ///
     /// # Errors
     /// [`Refusal::TenantNotFound`].
@@ -61,13 +61,13 @@ impl Context<'_> {
             .ok_or(Refusal::TenantNotFound)
     }
 
-    /// The number of a queue, if it exists.
+    /// Looks up a queue's internal number by name.
     #[must_use]
     pub fn queue(&self, id: &QueueId) -> Option<QueueNo> {
         self.state.queue_numbers.get(id).copied()
     }
 
-    /// The number of a queue, which is created if it does not exist. Call [`Context::queue_admits`] first.
+    /// Returns a queue's internal number, creating the queue if needed. Call [`Context::check_queue_access`] first.
     pub fn ensure_queue(&mut self, id: &QueueId, by: Option<TenantNo>) -> QueueNo {
         if let Some(no) = self.queue(id) {
             return no;
@@ -91,24 +91,24 @@ impl Context<'_> {
         no
     }
 
-    /// The singleton, to be changed.
+    /// Returns the cluster row and marks it dirty.
     pub fn cluster_mut(&mut self) -> &mut ClusterState {
         self.dirty.cluster = true;
         &mut self.state.cluster
     }
 
-    /// A tenant, to be changed.
+    /// Returns a tenant's row and marks it dirty.
     pub fn tenant_mut(&mut self, no: TenantNo) -> Option<&mut Tenant> {
         self.dirty.tenants.insert(no);
         self.state.tenants.get_mut(&no)
     }
 
-    /// Marks a tenant that was inserted whole.
+    /// Marks a tenant dirty after its row was inserted directly into the in-memory state.
     pub fn touch_tenant(&mut self, no: TenantNo) {
         self.dirty.tenants.insert(no);
     }
 
-    /// Removes a tenant that has nothing left.
+    /// Removes a tenant whose objects have all been deleted.
     pub fn remove_tenant(&mut self, no: TenantNo) {
         self.dirty.tenants.insert(no);
         self.dirty.usage.insert(no);
@@ -118,13 +118,14 @@ impl Context<'_> {
         }
     }
 
-    /// A queue, to be changed.
+    /// Returns a queue's row and marks it dirty.
     pub fn queue_mut(&mut self, no: QueueNo) -> Option<&mut Queue> {
         self.dirty.queues.insert(no);
         self.state.queues.get_mut(&no)
     }
 
-    /// Removes a queue's row from memory and store; its name stays known to what ran in it.
+    /// Removes a queue from memory and the store. Its name is kept, because finished executions refer to the queue by
+    /// number.
     pub fn remove_queue(&mut self, no: QueueNo) {
         self.dirty.queues.insert(no);
         let Some(row) = self.state.queues.remove(&no) else {
@@ -153,76 +154,69 @@ impl Context<'_> {
         }
     }
 
-    /// Writes a token.
     pub fn put_token(&mut self, row: Token) {
         self.dirty.tokens.insert(row.id.clone());
         self.state.insert_token(row);
     }
 
-    /// Removes a token.
     pub fn remove_token(&mut self, id: &TokenId) {
         self.dirty.tokens.insert(id.clone());
         self.state.remove_token(id);
     }
 
-    /// Writes a brake.
     pub fn put_brake(&mut self, row: Brake) {
         self.dirty.brakes.insert(row.scope.clone());
         self.state.brakes.insert(row.scope.clone(), row);
     }
 
-    /// Removes a brake, if there is one.
     pub fn remove_brake(&mut self, scope: &BrakeScope) {
         if let Some(row) = self.state.brakes.remove(scope) {
             self.dirty.brakes.insert(row.scope);
         }
     }
 
-    /// A channel, to be changed.
+    /// Returns a channel's row and marks it dirty.
     pub fn channel_mut(&mut self, key: &ChannelKey) -> Option<&mut Channel> {
         let row = self.state.channels.get_mut(key)?;
         self.dirty.channels.insert(key.clone());
         Some(row)
     }
 
-    /// Removes a channel.
     pub fn remove_channel(&mut self, key: &ChannelKey) {
         self.dirty.channels.insert(key.clone());
         self.state.channels.remove(key);
     }
 
-    /// Writes an operation.
     pub fn put_operation(&mut self, row: Operation) {
         self.dirty.operations.insert(row.id);
         self.state.operations.insert(row.id, row);
     }
 
-    /// An operation, to be changed.
+    /// Returns a bulk operation's row and marks it dirty.
     pub fn operation_mut(&mut self, id: OperationId) -> Option<&mut Operation> {
         self.dirty.operations.insert(id);
         self.state.operations.get_mut(&id)
     }
 
-    /// Removes an operation.
     pub fn remove_operation(&mut self, id: OperationId) {
         self.dirty.operations.insert(id);
         self.state.operations.remove(&id);
     }
 
-    /// A tenant's usage, to be changed.
+    /// Returns a tenant's usage counters and marks them dirty.
     pub fn usage_mut(&mut self, no: TenantNo) -> &mut TenantUsage {
         self.dirty.usage.insert(no);
         self.state.usage.entry(no).or_default()
     }
 
-    /// A concurrency key's state, to be changed.
+    /// Returns a concurrency key's state, creating it if needed, and marks it dirty.
     pub fn key_mut(&mut self, tenant: TenantNo, key: &str) -> &mut KeyState {
         let name = (tenant, key.to_owned());
         self.dirty.keys.insert(name.clone());
         self.state.keys.entry(name).or_default()
     }
 
-    /// Writes a throttle; one that is over goes.
+    /// Writes a throttle, or removes it if it has expired.
     pub fn put_throttle(&mut self, row: Throttle) {
         if row.is_over(self.now) {
             return self.remove_throttle(&row.scope);
@@ -231,20 +225,20 @@ impl Context<'_> {
         self.state.throttles.insert(row.scope.clone(), row);
     }
 
-    /// Removes a throttle, if there is one.
     pub fn remove_throttle(&mut self, scope: &PauseScope) {
         if let Some(row) = self.state.throttles.remove(scope) {
             self.dirty.throttles.insert(row.scope);
         }
     }
 
-    /// The counts of one line, to be changed.
+    /// Returns a tenant's counts in one queue and marks them dirty.
     pub fn counts_mut(&mut self, queue: QueueNo, tenant: TenantNo) -> &mut LineCounts {
         self.dirty.counts.insert((queue, tenant));
         self.state.counts.entry((queue, tenant)).or_default()
     }
 
-    /// Counts an execution into `to` or out of it (`by` is 1 or −1): the line and, for leased, the tenant's usage.
+    /// Adds `by` (1 or −1) to the number of executions in state `to`. Updates the queue's counts and, for leases, the
+    /// tenant's usage.
     ///
     /// # Errors
     /// [`Fault::Invariant`] when a count would fall below zero: something was counted twice.
@@ -355,14 +349,14 @@ fn write_or_delete<T: Stored>(
     Ok(())
 }
 
-/// Where an open execution is counted.
+/// The states by which a queue counts its open executions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
-    /// Due later.
+    /// Not due yet.
     Waiting,
-    /// In the ready line.
+    /// In the ready queue.
     Ready,
-    /// Parked at its key.
+    /// Waiting for a free slot of its concurrency key.
     Parked,
     Leased,
     BackingOff,
@@ -383,7 +377,7 @@ impl Counted {
 /// Adds `by` to a count.
 ///
 /// # Errors
-/// [`Fault::Invariant`] below zero.
+/// [`Fault::Invariant`] if the count would fall below zero.
 pub fn shift(count: &mut u64, by: i64) -> Result<(), Fault> {
     *count = count
         .checked_add_signed(by)

@@ -1,4 +1,4 @@
-//! Rows of the store, typed: read and written through the entry's overlay.
+//! Reads and writes typed rows through the current log entry's transaction.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use punctual_store::value::{self, Stored};
 use punctual_store::{Family, Hot, Row, View};
 
 impl Context<'_> {
-    /// Reads and decodes a row as the entry so far leaves it.
+    /// Reads and decodes a row, including the changes that this entry has made so far.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn get<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         self.txn.decode(family, key)
     }
 
-    /// A final execution with its class and bucket of history.
+    /// Finds a finished execution in the history, and returns it with its retention class and bucket.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
     pub fn final_execution(
         &self,
         tenant: TenantNo,
@@ -47,7 +47,7 @@ impl Context<'_> {
     /// Encodes and writes a row.
     ///
     /// # Errors
-    /// [`Fault::Invariant`] for a value over the bound.
+    /// [`Fault::Invariant`] if the encoded value exceeds the size limit.
     pub fn put<T: Stored>(&mut self, family: Family, key: Vec<u8>, row: &T) -> Result<(), Fault> {
         self.txn.put(family, key, value::encode(row)?);
         Ok(())
@@ -76,7 +76,6 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Removes a row.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.txn.delete(family, key);
     }

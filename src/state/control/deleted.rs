@@ -1,6 +1,6 @@
-//! The versions of deleted resources, which are kept so that their history can still be read.
+//! Archives the versions of deleted resources, so that their history can still be read.
 //!
-//! Invariant: each archive has one deletion entry, and only the newest [`limits::DELETED_RESOURCES`] exist.
+//! Invariant: each archive has one deletion entry, and only the newest [`limits::DELETED_RESOURCES`] archives are kept.
 
 use super::Registry;
 use crate::context::Context;

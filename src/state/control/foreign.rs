@@ -1,7 +1,9 @@
-//! The rows of resources at providers, and the executions that work on them.
+//! Stores the reconciliation state of resources at external providers, and creates the executions that reconcile them.
 //!
-//! Invariants: an operation begins in the entry that writes its version, so none is ever about an older one. An open operation
-//! outside quarantine has an execution; if somebody cancels that, the next scan makes another.
+//! Invariants:
+//! 1. An operation begins in the log entry that writes its resource version, so it never targets an older version.
+//! 2. An open operation that is not quarantined has an execution. If that execution is cancelled, the next scan creates
+//!    another.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +36,10 @@ use punctual_model::schedule::JobTemplate;
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// Priority of unknown outcomes and of moves. Plans come next, drift last.
+/// Job priority for moves and for steps with an unknown outcome. Planned changes rank lower, and drift repairs lowest.
 pub(super) const URGENT: u8 = 9;
 
-/// The state machine of `row` for the current command.
+/// Creates the reconciliation state machine for `row`, with the current entry's time and feature level.
 pub(super) fn machine<'a>(context: &Context<'_>, row: &'a mut Reconciliation) -> Machine<'a> {
     Machine {
         level: context.state.cluster.level(),
@@ -51,7 +53,7 @@ pub(super) fn owner_of(context: &Context<'_>, name: &ResourceName) -> TenantNo {
         .unwrap_or(NO_TENANT)
 }
 
-/// Begins the operation that leads to `spec` from `former`, if one of them is at a provider.
+/// Starts the operation that changes a resource from `former` to `spec`, if either is at an external provider.
 pub(super) fn intend(
     context: &mut Context<'_>,
     former: &DesiredState,
@@ -60,7 +62,7 @@ pub(super) fn intend(
     action: ChangeAction,
 ) -> Result<(), Fault> {
     if former.foreign.is_none() && spec.desired.foreign.is_none() {
-        // All that it can have is the record of its move to this scheduler.
+        // Neither version is at a provider. Only a row left by an earlier move to Punctual can exist, so delete that.
         return if spec.version > 1 {
             forget(context, &spec.name)
         } else {
@@ -100,7 +102,7 @@ pub(super) fn intend(
     store(context, machine)
 }
 
-/// Cancels its execution, unless a worker has it. Answers whether one has.
+/// Cancels the resource's step execution unless it is leased. Returns whether it is leased.
 fn recall(context: &mut Context<'_>, row: &Reconciliation) -> Result<bool, Fault> {
     match Registry(&context.txn).step_execution(context.state, row)? {
         Some(open) if context.state.lease(open.tenant, &open.id).is_some() => Ok(true),
@@ -109,17 +111,18 @@ fn recall(context: &mut Context<'_>, row: &Reconciliation) -> Result<bool, Fault
     }
 }
 
-/// Gives the present step a new execution; `observes`: also if there is no step.
+/// Creates a new execution for the current step. With `observes`, creates one even without a step, to read the
+/// provider's job.
 pub(super) fn dispatch(
     context: &mut Context<'_>,
     row: &mut Reconciliation,
     observes: bool,
 ) -> Result<(), Fault> {
-    // Who is making a call knows most about it.
+    // Keep a worker whose request to the provider may be in flight, because it is best placed to learn the outcome.
     if recall(context, row)? && row.may_have_applied.is_some() {
         return Ok(());
     }
-    // Scans stop vouching for a job while it waits to be read, so keep what the last one vouched for.
+    // Scans do not confirm a job's state while an observation is pending, so save the time of the last scan that did.
     if observes
         && row.execution.is_none()
         && context.has(feature::PROVIDER_HEALTH)
@@ -177,7 +180,7 @@ fn step_template(row: &Reconciliation, kind: Kind, name: &str) -> JobTemplate {
         concurrency_key: None,
         labels: BTreeMap::new(),
         requires: BTreeMap::new(),
-        // The operation counts the calls; these bounds only end a step that kills its workers.
+        // The operation limits its own provider requests. These limits only end a step that keeps crashing its workers.
         retry: RetryPolicy {
             max_attempts: 100,
             max_lease_losses: 20,
@@ -192,7 +195,7 @@ fn step_template(row: &Reconciliation, kind: Kind, name: &str) -> JobTemplate {
     }
 }
 
-/// Writes the row, its evidence, its names, and what it means for the resource.
+/// Writes the reconciliation row, its audit records and its external names, then updates the resource to match.
 pub(super) fn store(context: &mut Context<'_>, machine: Machine<'_>) -> Result<(), Fault> {
     let Machine { row, evidence, .. } = machine;
     let tenant = owner_of(context, &row.name);
@@ -224,7 +227,8 @@ pub(super) fn store(context: &mut Context<'_>, machine: Machine<'_>) -> Result<(
     reflect(context, row)
 }
 
-/// A deletion ends the resource, an undo is a version of it, and drift that waits for approval shows in its next plan.
+/// Updates a resource from its reconciliation row. A finished deletion removes the resource, an undo adds a version,
+/// and drift that needs approval is recorded for the next plan.
 fn reflect(context: &mut Context<'_>, row: &Reconciliation) -> Result<(), Fault> {
     let Some(mut spec) = Registry(&context.txn).resource(&row.name)? else {
         return Err(Fault::invariant(format!(
@@ -284,7 +288,7 @@ pub(super) fn forget(context: &mut Context<'_>, name: &ResourceName) -> Result<(
 }
 
 impl Registry<'_> {
-    /// The execution of a resource, if it is open.
+    /// Returns the open execution that is reconciling the resource, if any.
     pub fn step_execution(
         self,
         state: &Resident,
@@ -325,7 +329,7 @@ impl Apply for SteerResource {
             return Err(ControlRefusal::NotAtProvider.into());
         };
         let observes = self.action == ResourceAction::Reconcile;
-        // Any number of events make one observation.
+        // A pending execution will observe the job anyway, so repeated requests need no new one.
         if observes
             && registry
                 .step_execution(context.state, &row)?

@@ -1,4 +1,4 @@
-//! Storing a plan, and what people and policies say of it.
+//! Stores change plans, with their approvals, rejections and policy evaluations.
 
 use super::{Registry, signed};
 use crate::apply::{Apply, NO_TENANT, Verdict};
@@ -19,7 +19,7 @@ use punctual_model::control::{ChangePlan, Evaluation, RuleEffect, Signed};
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// The plan with this hash, if it can still go on.
+/// Reads the plan with this hash. Rejects a plan that is missing or can no longer be applied.
 pub(super) fn open(
     context: &Context<'_>,
     hash: &str,
@@ -50,8 +50,8 @@ fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
     }
 }
 
-/// The oldest plan goes; one that people have approved, begun or rejected goes last. Rejections never expire, so they may
-/// take only half of the places.
+/// Deletes the oldest plan if the plan limit is reached. Approved, started and rejected plans are deleted last.
+/// Rejections never expire, so only up to half of the limit is protected for them.
 fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
     let (plans, now) = (Registry(&context.txn).plans()?, context.now);
     let rejected = plans.iter().rev().filter(|plan| plan.rejected.is_some());
@@ -71,7 +71,7 @@ fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The action of the audit record.
+/// Returns the audit action: `plan.deny` if a policy denied the plan, otherwise `action`.
 fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str {
     match gate::says(evaluation, RuleEffect::Deny) {
         true => "plan.deny",
@@ -89,7 +89,7 @@ fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fau
     })
 }
 
-/// Lifts the rejection of a plan. A person's rejection has discarded its approvals.
+/// Reopens a rejected plan. If a person rejected it, its approvals are discarded.
 fn reopen(context: &mut Context<'_>, hash: &str, by: &str) -> Verdict {
     let found = Registry(&context.txn).plan(hash)?;
     let Some(mut plan) = found.filter(|plan| plan.frozen.hash == hash) else {
@@ -136,7 +136,7 @@ impl Apply for PutPlan {
         };
         match registry.plan(&self.frozen.hash)? {
             None => make_room(context)?,
-            // Two callers made it at once, and the other has begun to apply it.
+            // Two callers created the same plan concurrently, and the other caller has started to apply it.
             Some(former)
                 if former.frozen == self.frozen
                     && former.applied > 0
@@ -151,10 +151,10 @@ impl Apply for PutPlan {
                     true => plan.parts_stored = former.parts_stored,
                     false => forget(context, &former),
                 }
-                // An approval is spent by the first change that it lets through.
+                // Approvals cannot be reused once the plan's first change has been applied.
                 let is_unspent =
                     former.applied == 0 && former.rejected.is_none() && now < former.expires_at;
-                // Its author and a rejection stay until it has been applied.
+                // The plan keeps its author and any rejection until it has been fully applied.
                 let stands = context.has(feature::LASTING_REJECTIONS)
                     && former.applied < former.frozen.change_count();
                 if former.frozen.hash == self.frozen.hash && (is_unspent || stands) {

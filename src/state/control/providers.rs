@@ -1,4 +1,4 @@
-//! Providers: their rows, what keeps a plan from changing a schedule there, and their end.
+//! Stores and removes providers, and checks whether a plan may change a schedule at a provider.
 
 use super::Registry;
 use crate::apply::Apply;
@@ -47,7 +47,7 @@ impl Registry<'_> {
         )
     }
 
-    /// Who has the name that `desired` asks for.
+    /// Looks up the resource or unmanaged job that uses the external name in `desired`.
     pub fn external(self, desired: &DesiredState) -> Result<Option<ExternalName>, Fault> {
         match &desired.foreign {
             Some(options) => read(
@@ -59,7 +59,7 @@ impl Registry<'_> {
         }
     }
 
-    /// Why a change cannot be carried out now, as far as providers have a say.
+    /// Returns a provider-related reason why the change cannot be applied now, if there is one.
     pub fn obstacle(
         self,
         state: &Resident,
@@ -157,7 +157,7 @@ fn scans(provider: &str) -> Option<(TenantId, ScheduleId)> {
         .zip(ScheduleId::new(&system::queue(provider)).ok())
 }
 
-/// Its queue and its schedule of scans are written already. It is scanned at once.
+/// Stores a provider and triggers a scan. The provider's queue and scan schedule must already exist.
 pub(super) fn put(
     context: &mut Context<'_>,
     name: &str,
@@ -183,7 +183,7 @@ pub(super) fn put(
     context.put(Family::Live, keys::provider(name), &row)
 }
 
-/// Removes a provider that has no resource left. `false`: not yet, or only a part of it.
+/// Removes a provider. Returns `false` if it still has resources, or if more calls are needed to delete all its rows.
 pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Fault> {
     let (names, expect) = (Registry(&context.txn).externals(name)?, Expect::Any);
     if names.iter().any(|entry| entry.resource.is_some()) {

@@ -42,7 +42,7 @@ fn native_count(state: &Resident, tenant: &str) -> u64 {
     usage.map_or(0, |usage| usage.schedules)
 }
 
-/// Whether the tenant of `name` may create that schedule.
+/// Checks that creating the schedule `name` does not exceed its tenant's quota.
 pub(crate) fn room_for_schedule(
     context: &Context<'_>,
     name: &ResourceName,

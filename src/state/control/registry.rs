@@ -1,4 +1,4 @@
-//! Reads the rows of the control plane, for apply and for everybody else.
+//! Reads the control plane's stored resources, versions and plans, for the state machine, the API and the leader.
 
 use std::ops::{ControlFlow, Range};
 
@@ -15,11 +15,11 @@ use punctual_model::schedule::Schedule;
 use punctual_store::keys::{self as object_keys, control as keys};
 use punctual_store::{Direction, Family, KeyRange, View, value};
 
-/// Every method may fail with any [`Fault`] of reading or decoding.
+/// Reads control plane rows from a view of the store. Every method returns a [`Fault`] if reading or decoding fails.
 #[derive(Clone, Copy)]
 pub struct Registry<'a>(pub &'a dyn View);
 
-/// The earlier versions that are kept beside version `newest`.
+/// Returns the range of earlier version numbers that are retained when the current version is `newest`.
 pub(super) fn earlier(newest: u64) -> Range<u64> {
     (newest + 1)
         .saturating_sub(limits::RESOURCE_VERSIONS.max)
@@ -35,7 +35,7 @@ impl Registry<'_> {
         read(self.0, Family::Live, &keys::resource(name))
     }
 
-    /// An earlier version, if it is still kept.
+    /// Reads an earlier version of a resource, if it is still retained.
     pub fn version(self, name: &ResourceName, version: u64) -> Result<Option<ResourceSpec>, Fault> {
         read(self.0, Family::Live, &keys::version(name, version))
     }
@@ -48,7 +48,7 @@ impl Registry<'_> {
             .collect()
     }
 
-    /// Up to `max` resources behind `after`, of one collection or of all.
+    /// Lists up to `max` resources after `after`, optionally from one collection only.
     pub fn resources(
         self,
         collection: Option<&str>,
@@ -70,7 +70,7 @@ impl Registry<'_> {
             .collect()
     }
 
-    /// The first resource that is the tenant or belongs to it.
+    /// Finds a managed resource that is the tenant itself or belongs to it.
     pub fn any_of(self, tenant: &TenantId) -> Result<Option<ResourceName>, Fault> {
         let mut found = self
             .resource(&ResourceName::new(ResourceKind::Tenant, tenant))?
@@ -90,7 +90,7 @@ impl Registry<'_> {
         Ok(found)
     }
 
-    /// Up to `max` resources whose hold has ended at `now`.
+    /// Lists up to `max` resources whose hold period before deletion has ended by `now`.
     pub fn ended_holds(self, now: Timestamp, max: usize) -> Result<Vec<ResourceName>, Fault> {
         let range = KeyRange::new(vec![keys::HOLD], keys::holds_from(now.plus(Millis(1))));
         self.names(&range, keys::HOLD_PREFIX_LEN, max)
@@ -129,12 +129,12 @@ impl Registry<'_> {
         found.into_iter().collect()
     }
 
-    /// By its id. Whoever has a hash compares it.
+    /// Reads a plan by its id. A caller that passes a full hash must compare it with the plan's hash.
     pub fn plan(self, id: &str) -> Result<Option<ChangePlan>, Fault> {
         read(self.0, Family::Live, &keys::plan(id))
     }
 
-    /// All, oldest first.
+    /// Lists all plans, oldest first.
     pub fn plans(self) -> Result<Vec<ChangePlan>, Fault> {
         let mut plans: Vec<ChangePlan> =
             self.scan(&KeyRange::prefix(&[keys::PLAN]), usize::MAX, |_, bytes| {
@@ -144,7 +144,7 @@ impl Registry<'_> {
         Ok(plans)
     }
 
-    /// The changes from number `from` to the end of its part.
+    /// Reads a plan's changes from index `from` to the end of the stored part that contains that index.
     pub fn part_from(self, plan: &ChangePlan, from: u32) -> Result<Vec<PlannedChange>, Fault> {
         let Some((number, place)) = plan.frozen.place_of(from) else {
             return Ok(Vec::new());
@@ -168,7 +168,7 @@ impl Registry<'_> {
         Ok(changes)
     }
 
-    /// The first of `changes` that was planned from something else than is there now.
+    /// Returns the first resource in `changes` that has been modified since the plan was made.
     pub fn moved(
         self,
         state: &Resident,

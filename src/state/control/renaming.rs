@@ -1,6 +1,6 @@
-//! Gives a schedule at a provider a new name.
+//! Renames a managed schedule that runs at an external provider.
 //!
-//! Invariant: its id, versions and ownership marker stay, so its job is not written.
+//! Invariant: the id, versions and ownership marker stay the same, so the provider's job need not be changed.
 
 use super::{Registry, foreign};
 use crate::context::Context;

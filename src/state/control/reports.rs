@@ -1,7 +1,9 @@
-//! What the workers of providers report: steps and scans.
+//! Applies the reports that providers' workers send for reconciliation steps and scans.
 //!
-//! Invariants: a report counts only under a live lease, and ends that in the same entry unless a call is allowed. A scan
-//! concludes nothing about a resource: it only has it observed.
+//! Invariants:
+//! 1. A report is accepted only under a live lease. A step's report ends the lease in the same entry, unless the worker
+//!    is allowed to send a request to the provider.
+//! 2. A scan draws no conclusion about a resource. It only schedules an observation of it.
 
 use super::{Registry, foreign};
 use crate::apply::{Apply, Verdict};
@@ -30,7 +32,8 @@ use punctual_model::throttle::ThrottleSpec;
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// The execution, when it was leased, and its provider.
+/// Validates a provider worker's lease. Returns the execution, the grant time and the provider, or `None` if the lease
+/// is invalid.
 fn leased(
     context: &Context<'_>,
     by: &ProviderLease,
@@ -80,7 +83,7 @@ fn end_lease(
     lease_end::end(context, execution, end).map(drop)
 }
 
-/// Lets a provider's queue rest, unless an operator has throttled it.
+/// Stops grants from a provider's queue for `span`, unless an operator has throttled the queue.
 fn rest(context: &mut Context<'_>, provider: &str, span: Millis) -> Result<(), Fault> {
     let (Ok(queue), until) = (
         QueueId::new(&system::queue(provider)),
@@ -183,7 +186,7 @@ impl Apply for ReportStep {
     }
 }
 
-/// Why a move must not go on, by this scheduler's side of it.
+/// Returns a reason to undo a move between schedulers, based on the state of the schedule in Punctual.
 fn objection(row: &Reconciliation, status: Option<&ScheduleStatus>) -> Option<&'static str> {
     let step = row
         .step()
@@ -202,7 +205,8 @@ fn objection(row: &Reconciliation, status: Option<&ScheduleStatus>) -> Option<&'
     (!is_sound).then_some("the new schedule has a dead letter, or was changed by hand")
 }
 
-/// Does what a step of a move asks of this scheduler's own schedule. The plan has created a target, paused.
+/// Performs a move's current step on the schedule in Punctual. If Punctual is the target, the plan has already created
+/// the schedule, paused.
 fn native(
     context: &mut Context<'_>,
     machine: &mut Machine<'_>,
@@ -248,7 +252,7 @@ fn native(
         (StepKind::EnableTarget, Some((schedule, mut status)), Some(resume))
             if matches!(status.state, ScheduleState::Paused(_)) =>
         {
-            // Up to the cut the other side has run them.
+            // The other scheduler has run all occurrences up to the cutover time.
             status.cursor = status.cursor.max(operation.cut_at.unwrap_or(status.cursor));
             schedules::store_status(context, &schedule, &status)?;
             if resume.try_apply(context)?.is_err() {

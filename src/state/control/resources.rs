@@ -1,4 +1,4 @@
-//! What changes managed resources: the steps of plans, and the end of holds.
+//! Changes managed resources: it applies the steps of plans, and deletes resources whose hold period has ended.
 
 use super::registry::earlier;
 use super::{Registry, deleted, foreign, plans, providers, quota, renaming, signed};
@@ -67,7 +67,8 @@ impl Apply for StepPlan {
     }
 }
 
-/// `false`: a write behind the first was refused. The next step repeats them all, and the first then changes nothing.
+/// Applies one planned change. Returns `false` if a write after the first was rejected. The next step then repeats all
+/// the writes, and those already applied change nothing.
 fn carry_out(
     context: &mut Context<'_>,
     state: &mut ControlState,
@@ -144,7 +145,7 @@ fn store(context: &mut Context<'_>, row: &ResourceSpec) -> Result<(), Fault> {
     context.put(Family::Live, keys::resource(&row.name), row)
 }
 
-/// Counts a new resource, and answers its version 0.
+/// Adds a new resource to its collection and to the resource count. Returns its empty version 0.
 fn enrol(
     context: &mut Context<'_>,
     state: &mut ControlState,
@@ -192,7 +193,8 @@ fn refusal_of_providers(
     Ok(why.map(|why| ControlRefusal::Busy(why).into()))
 }
 
-/// Whether a resource may be added. A tenant that has one is not deleted, so the others need no check.
+/// Checks that a new resource may be added. Existing resources need no check, because a tenant with resources cannot be
+/// deleted.
 fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> Result<(), Refusal> {
     let tenant = name
         .tenant()
@@ -214,7 +216,7 @@ fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> R
     )
 }
 
-/// Makes `row` an earlier version.
+/// Saves `row` in the resource's version history, and drops versions beyond the limit.
 pub(super) fn keep(context: &mut Context<'_>, row: ResourceSpec) -> Result<ResourceSpec, Fault> {
     context.put(Family::Live, keys::version(&row.name, row.version), &row)?;
     for dropped in earlier(row.version).start..earlier(row.version + 1).start {
@@ -249,7 +251,8 @@ fn put_policy(
     context.audit(NO_TENANT, "policy.put", policy.policy_id.clone())
 }
 
-/// Removes every row of a resource. Its object is not touched; a policy has none, and ends.
+/// Removes all control plane rows of a resource, but not the object that it manages. A policy has no separate object,
+/// so it stops applying.
 pub(super) fn forget(
     context: &mut Context<'_>,
     state: &mut ControlState,
@@ -275,7 +278,7 @@ pub(super) fn forget(
     context.audit(NO_TENANT, action, name.to_string())
 }
 
-/// Whether it is a schedule, and active.
+/// Whether the resource is an active schedule.
 fn fires(context: &Context<'_>, name: &ResourceName) -> Result<bool, Fault> {
     let Some((Ok(tenant), id)) = name
         .schedule()
@@ -347,7 +350,7 @@ impl Apply for EndHolds {
                 continue;
             }
             let is_deleted = match deletion(name) {
-                // Somebody has resumed it, and so needs it.
+                // Someone resumed the schedule during the hold period, so keep it.
                 Some(_) if fires(context, name)? => false,
                 Some(command) => body(&command).try_apply(context)?.is_ok(),
                 None => true,

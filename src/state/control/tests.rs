@@ -1,4 +1,4 @@
-//! What random histories are too short for.
+//! Tests the eviction of old plans, which the randomized tests are too short to reach.
 
 use super::Registry;
 use crate::testkit::{World, by_anyone};

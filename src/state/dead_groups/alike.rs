@@ -1,8 +1,8 @@
-//! What two failures have in common: their queue, and type and first line of the last error, without what changes from one to
-//! the next.
+//! Computes the signature by which dead letters are grouped: the queue, the last error's type, and the first line of
+//! its message without numbers, ids and quoted text.
 //!
-//! Callers: `dead_groups`. Pure. Invariant: the same error gives the same group on every node and in every version: groups are
-//! stored. A better rule would be a new one, beside this.
+//! Invariant: groups are stored, so the same error must give the same group on every node and in every version. To
+//! improve the rule, add a new one instead of changing this one.
 
 use std::borrow::Cow;
 
@@ -14,22 +14,22 @@ use punctual_base::ids::QueueNo;
 use punctual_model::execution::{AttemptOutcome, FinalExecution};
 use punctual_model::history::DeadGroup;
 
-/// Bytes of an error's type that count.
+/// Maximum number of bytes of the error type in a signature.
 const TYPE_MAX: usize = 128;
-/// Bytes of a message that count, about.
+/// Maximum number of bytes of the normalized message in a signature.
 const MESSAGE_MAX: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Alike {
-    /// Their queue: whoever reaches it may see them.
+    /// The dead letters' queue. Any caller with access to the queue may see the group.
     pub(crate) queue: QueueNo,
-    /// Type of the error; of an attempt without one the way in which it ended.
+    /// The error's type, or the attempt's outcome if no type was reported.
     pub(crate) error_type: String,
-    /// The first line, with `#` for words that hold a digit and `…` for quoted text.
+    /// The message's first line, with `#` for words that contain a digit and `…` for quoted text.
     pub(crate) message: String,
 }
 
-/// An error as workers report it; the rest of it does not matter here.
+/// The fields of a worker's JSON error that are used for grouping.
 #[derive(Debug, Default, Deserialize)]
 struct Reported<'a> {
     #[serde(borrow, default, rename = "type")]
@@ -39,7 +39,7 @@ struct Reported<'a> {
 }
 
 impl Alike {
-    /// Of the last attempt of a dead letter.
+    /// Computes the signature of a dead letter's last attempt.
     #[must_use]
     pub(crate) fn of(done: &FinalExecution) -> Self {
         let queue = done.execution.queue;
@@ -67,7 +67,7 @@ impl Alike {
         }
     }
 
-    /// The number of its group; never that of the others.
+    /// Hashes the signature to a group id, which is never `OVERFLOW_GROUP`.
     #[must_use]
     pub(crate) fn group(&self) -> u64 {
         let queue = self.queue.0.to_be_bytes();
@@ -78,7 +78,7 @@ impl Alike {
         }
     }
 
-    /// A group of which nothing is counted yet.
+    /// Creates an empty group row for this signature.
     pub(super) fn into_row(self) -> DeadGroup {
         DeadGroup {
             queue: self.queue,
@@ -89,7 +89,7 @@ impl Alike {
     }
 }
 
-/// Lets characters through until they take more than `most` bytes.
+/// Returns a closure for `Iterator::scan` that truncates text to `most` bytes.
 fn up_to(most: usize) -> impl FnMut(&mut usize, char) -> Option<char> {
     move |bytes, c| {
         *bytes += c.len_utf8();
@@ -97,7 +97,7 @@ fn up_to(most: usize) -> impl FnMut(&mut usize, char) -> Option<char> {
     }
 }
 
-/// The quote that ends what `c` begins.
+/// Returns the matching closing quote if `c` is an opening quote.
 const fn closing(c: char) -> Option<char> {
     Some(match c {
         '"' | '\'' | '`' => c,
@@ -129,7 +129,7 @@ fn plain(message: &str) -> String {
         if until.is_some() {
             until = until.filter(|end| *end != c);
         } else if let (true, Some(end)) = (word.is_empty(), closing(c)) {
-            // Inside a word it is an apostrophe.
+            // A quote only opens at the start of a word. Inside a word, it is an apostrophe.
             until = Some(end);
             out.push('…');
         } else if is_part_of_word(c) {
@@ -143,7 +143,7 @@ fn plain(message: &str) -> String {
     out.chars().scan(0, up_to(MESSAGE_MAX)).collect()
 }
 
-/// Ends a word. One with a digit is a number or an id; a list of them counts as one.
+/// Appends `word` to `out`, as `#` if it contains a digit. A comma-separated list of such words becomes a single `#`.
 fn push_word(out: &mut String, word: &mut String) {
     let word = std::mem::take(word);
     if !word.contains(|c: char| c.is_ascii_digit()) {
@@ -193,7 +193,7 @@ mod tests {
         assert!(plain(&"ü".repeat(1_000)).len() <= MESSAGE_MAX);
         let long = ["a", "b", "c"].map(|letter| letter.repeat(150)).join(" ");
         assert_eq!(plain(&long).len(), MESSAGE_MAX);
-        // What stands beyond the bound does not change the group.
+        // Text beyond the length limit does not change the group.
         let full = "x".repeat(MESSAGE_MAX - 3) + " 1,";
         assert_eq!(plain(&format!("{full} 2")), plain(&full));
     }
@@ -207,7 +207,7 @@ mod tests {
         };
         assert_ne!(alike("A", "b").group(), alike("Ab", "").group());
         assert_ne!(alike("A", "b").group(), alike("B", "b").group());
-        // Stored for 90 days and longer: this number may not move.
+        // Group ids are stored for 90 days or longer, so this hash must never change.
         let stored = xxh3_64(b"\0\0\0\x07\0Smtp\0connect to # failed");
         let same = alike("Smtp", "connect to # failed");
         assert_eq!(same.group(), stored);

@@ -1,4 +1,4 @@
-//! Dead letters in groups: counts follow what is kept.
+//! Tests that the counts of dead letter groups match the stored dead letters.
 
 use super::*;
 use crate::testkit::*;
@@ -19,7 +19,7 @@ fn groups(world: &World) -> Vec<(u64, DeadGroup)> {
     rows.into_iter().map(read).collect()
 }
 
-/// Lets one fail for good with this error.
+/// Submits an execution and makes it a dead letter with this error.
 fn die(world: &mut World, error: &str) -> ExecutionId {
     let mut submission = submission(world.now);
     submission.template.retry.max_attempts = 1;
@@ -118,7 +118,7 @@ fn groups_are_bounded_and_the_rest_is_counted_together() {
     let mut world = World::new();
     world.raise_level(2);
     die(&mut world, r#"{"message":"first"}"#);
-    // As after a thousand different ones.
+    // Simulate a bucket that already has the maximum number of groups.
     let class = RetentionClass::for_span(crate::history::KEEP_DEAD);
     let place = (class, class.bucket(world.now));
     let others = DeadGroup {

@@ -1,4 +1,4 @@
-//! What runs after what, and what becomes of it otherwise.
+//! Tests executions with dependencies, whether these are met or not.
 
 use super::*;
 use crate::testkit::*;
@@ -26,7 +26,7 @@ fn after_success(id: &ExecutionId) -> SubmitExecution {
     after(&[id], RunIf::Succeeded, Otherwise::DeadLetter)
 }
 
-/// One that [`end`] can bring to `state`.
+/// Submits an execution that [`end`] can bring to `state`.
 fn bound_for(world: &mut World, state: ExecutionState) -> ExecutionId {
     let mut wanted = submission(world.now);
     wanted.template.retry.max_attempts = 1;
@@ -41,7 +41,7 @@ fn end(world: &mut World, id: &ExecutionId, state: ExecutionState) {
             world.advance(Millis(1));
             world.process_due();
         }
-        // A crash: the end that nobody reports.
+        // Simulate a worker crash: the lease expires without a report.
         DeadLettered => {
             let lease = world.grant("w", id).lease;
             world.advance(LEASE);

@@ -1,6 +1,7 @@
-//! A resource as JSON: its canonical form, and the difference between two.
+//! Converts a resource to canonical JSON, and computes the difference between two resources.
 //!
-//! Invariant: what belongs to the user (a payload, the body of a call) is never looked into: a `null` there means something.
+//! Invariant: user data, such as a payload or an HTTP body, is treated as opaque, because a `null` inside it is
+//! meaningful.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use punctual_model::control::{DesiredState, NATIVE};
 
 const OPAQUE: [&str; 2] = ["payload", "body"];
 
-/// Removes the members that are `null` or as in `defaults`. So spelling a default out is no change, and neither is a field
-/// that a later release adds.
+/// Removes the fields that are `null` or equal to `defaults`. So neither writing out a default nor a field added by a
+/// later release counts as a change.
 pub fn strip(value: &mut Value, defaults: &Value) {
     match value {
         Value::Object(members) => members.retain(|name, member| {
@@ -29,7 +30,7 @@ pub fn strip(value: &mut Value, defaults: &Value) {
     }
 }
 
-/// As in a manifest, without kind and name. `spec` is `null` if it is no JSON.
+/// Converts `state` to the JSON layout of a manifest, without kind and name. `spec` is `null` if it is not valid JSON.
 #[must_use]
 pub fn of(state: &DesiredState) -> Value {
     let mut document = json!({
@@ -50,7 +51,8 @@ pub fn of(state: &DesiredState) -> Value {
     document
 }
 
-/// The field at a path such as `spec.labels.team`; `null` if there is none. A name may hold dots itself.
+/// Returns the field at a path such as `spec.labels.team`, or `null` if it is missing. The last name in the path may
+/// contain dots.
 #[must_use]
 pub fn field<'a>(document: &'a Value, path: &str) -> &'a Value {
     match path.split_once('.') {
@@ -66,7 +68,7 @@ pub fn difference(
     after: Option<&DesiredState>,
 ) -> Vec<(String, Value, Value)> {
     let mut found = Vec::new();
-    // A job that its provider does not have is planned from an empty definition.
+    // An empty definition stands for a job that does not exist at its provider.
     let is_absent = |state: &DesiredState| state.foreign.is_some() && state.spec == "{}";
     if before.is_some_and(is_absent) && after.is_some_and(|state| !is_absent(state)) {
         found.push(("exists".to_owned(), false.into(), true.into()));

@@ -1,4 +1,5 @@
-//! How a job differs from its manifest, and the risk table that says what is done about it.
+//! Detects how a provider's job differs from its manifest, and decides how that drift is handled, such as by automatic
+//! repair or after approval.
 
 use serde_json::Value;
 
@@ -7,7 +8,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::DesiredState;
 use punctual_model::provider::{DriftClass, DriftKind, ObservedJob, Reconciliation};
 
-/// Of all that a scan can see change.
+/// Hashes the properties of a job that scans watch for changes.
 #[must_use]
 pub fn observed_hash(job: &ObservedJob) -> String {
     let flags = format!(
@@ -43,7 +44,8 @@ fn is_same(desired: &DesiredState, observed: &str) -> bool {
     desired.spec == observed || compared(&desired.spec) == compared(observed)
 }
 
-/// What a write would mend; a duplicate is somebody else's job.
+/// Returns the drift that rewriting the job would fix. Duplicates are not included, because a duplicate is a separate
+/// job.
 #[must_use]
 pub fn difference(
     desired: &DesiredState,
@@ -79,7 +81,7 @@ pub fn class(desired: &DesiredState, kind: DriftKind) -> DriftClass {
     }
 }
 
-/// The automatic repairs of the last hour.
+/// Returns the times of the resource's automatic repairs in the last hour.
 #[must_use]
 pub fn flaps(row: &Reconciliation, now: Timestamp) -> Vec<Timestamp> {
     row.repairs

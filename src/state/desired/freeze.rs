@@ -1,7 +1,7 @@
-//! Hashes, child plans and parts.
+//! Hashes a plan, and splits its changes into child plans and into parts small enough for one command.
 //!
-//! Invariant: a plan's hash covers what it does and nothing else: no time, author, revision or order of files. The same
-//! change has the same hash on every cluster. A test holds one hash for ever, because pins and approvals are stored.
+//! Invariant: a plan's hash covers only its changes, not the time, author, revisions or file order. The same change has
+//! the same hash on every cluster. Pins and approvals store hashes, so a test checks that the algorithm never changes.
 
 use sha2::{Digest, Sha256};
 
@@ -11,12 +11,13 @@ use punctual_model::control::{
     ChangeBase, DesiredState, FrozenPlan, PART_CHANGES, PlanPart, PlannedChange,
 };
 
-/// A part ends beyond this. With one more change of two definitions it still fits into a command.
+/// Size at which a part of a plan is closed. One more change, with its old and new definition, still fits in a command.
 const PART_BYTES: usize = 96 * 1024;
-/// Stands for the hash of a resource that is not there, so that a deletion can be pinned.
+/// Placeholder hash for a resource that does not exist, so that a deletion can be pinned.
 const DELETED: &str = "deleted";
 
-/// Each text has its length in front, so that no two lists have the same bytes.
+/// Returns the hexadecimal SHA-256 of a list of strings. Each is prefixed with its length, so different lists never
+/// give the same input.
 pub fn hash<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
     let mut sum = Sha256::new();
     for text in texts {
@@ -78,7 +79,7 @@ fn change_hash(change: &PlannedChange) -> String {
     )
 }
 
-/// Bytes of a stored change, at most.
+/// Upper estimate of a change's stored size in bytes.
 #[must_use]
 pub fn size(change: &PlannedChange) -> usize {
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
@@ -102,7 +103,7 @@ pub fn size(change: &PlannedChange) -> usize {
     states.sum::<usize>() + former + change.name.name.len() + 80 * (1 + change.pinned.len())
 }
 
-/// `changes` are in the order in which they are applied.
+/// Hashes a plan and splits it into parts. `changes` must be in the order in which they will be applied.
 #[must_use]
 pub fn freeze(
     collection: &str,
@@ -133,7 +134,7 @@ pub fn freeze(
             frozen.kinds.push(kind);
         }
         match parts.last_mut().zip(frozen.parts.last_mut()) {
-            // One kind a part: what a change depends on is there when its command is made.
+            // Each part has one resource kind, so that a change's dependencies already exist when its command is built.
             Some((part, count))
                 if last == Some(kind)
                     && bytes < PART_BYTES

@@ -1,7 +1,7 @@
-//! Whether a plan may go on.
+//! Computes a plan's status, and checks whether the plan may be approved, reopened or applied.
 //!
-//! Callers: apply, before each step and each approval; answers. Invariant: a status is never stored. It follows from the
-//! plan and the time, so plans and approvals expire without a timer.
+//! Invariant: the status is never stored. It follows from the plan and the time, so plans and approvals expire without
+//! a timer.
 
 use crate::desired::rules::{broken_rules, in_effect};
 use crate::desired::scope::{allows, covers};
@@ -13,7 +13,7 @@ use punctual_model::control::{
     ResourceKind, RuleEffect,
 };
 
-/// Whether an evaluation is that of the policies as they are now.
+/// Whether an evaluation used the current policies and has not expired.
 #[must_use]
 pub fn is_current(evaluation: &Evaluation, state: &ControlState, now: Timestamp) -> bool {
     evaluation.policy_version == state.policy_version
@@ -33,7 +33,7 @@ fn counts(plan: &ChangePlan, approvers: &Approvers, by: &str) -> bool {
     allows(&approvers.group, Some(by)) && (approvers.allow_author || by != plan.author.by)
 }
 
-/// How many approvals `approvers` are still owed.
+/// Number of approvals that the plan still needs from `approvers`.
 #[must_use]
 pub fn missing(plan: &ChangePlan, approvers: &Approvers, now: Timestamp) -> u32 {
     let fresh = plan
@@ -44,8 +44,10 @@ pub fn missing(plan: &ChangePlan, approvers: &Approvers, now: Timestamp) -> u32 
     good.fold(approvers.count, |left, _| left.saturating_sub(1))
 }
 
+/// Checks that `by` may approve the plan.
+///
 /// # Errors
-/// The approval would count for none of the policies that ask for one.
+/// The approval would not count for any policy that requires one.
 pub fn may_approve(plan: &ChangePlan, by: &str) -> Result<(), ControlRefusal> {
     let required = &plan.evaluation.required;
     if required.is_empty()
@@ -69,10 +71,11 @@ pub fn is_stopped(plan: &ChangePlan) -> bool {
         .is_some_and(|it| it.by == Actor::Leader.as_str())
 }
 
-/// Whether `person`, calling as `actor`, may lift the rejection of a plan. Anyone may restart a plan that a wave stopped.
+/// Checks that `person`, calling as `actor`, may reopen a rejected plan. Anyone may restart a plan that a failed wave
+/// stopped.
 ///
 /// # Errors
-/// Somebody else rejected it, and `person` is its author or none of its approvers.
+/// Someone else rejected the plan, and `person` is its author or is not one of its approvers.
 pub fn may_reopen(plan: &ChangePlan, person: &str, actor: &str) -> Result<(), ControlRefusal> {
     match &plan.rejected {
         None => Ok(()),
@@ -82,7 +85,8 @@ pub fn may_reopen(plan: &ChangePlan, person: &str, actor: &str) -> Result<(), Co
     }
 }
 
-/// The status of a plan that neither people nor policies can bring further.
+/// Returns the plan's status if it cannot proceed regardless of approvals and policies, for example because it has
+/// expired.
 #[must_use]
 pub fn closed(plan: &ChangePlan, now: Timestamp) -> Option<PlanStatus> {
     let all = [
@@ -103,7 +107,7 @@ pub fn closed(plan: &ChangePlan, now: Timestamp) -> Option<PlanStatus> {
         .find_map(|(holds, status)| holds.then_some(status))
 }
 
-/// By the plan's latest evaluation.
+/// Computes a plan's status from its latest policy evaluation.
 #[must_use]
 pub fn status(plan: &ChangePlan, now: Timestamp) -> PlanStatus {
     let evaluation = &plan.evaluation;
@@ -126,11 +130,11 @@ pub fn status(plan: &ChangePlan, now: Timestamp) -> PlanStatus {
     }
 }
 
-/// Whether `changes`, the next of the plan, may be carried out now. The rules that need only a definition are checked
-/// again, whatever the evaluation says.
+/// Checks that `changes`, the plan's next changes, may be applied now. Rules that depend only on a definition are
+/// checked again, regardless of the stored evaluation.
 ///
 /// # Errors
-/// What is in the way.
+/// The policies have changed, or the plan's status does not allow it to be applied.
 pub fn may_step(
     plan: &ChangePlan,
     state: &ControlState,

@@ -1,9 +1,9 @@
-//! From what is wanted and what is there to a list of changes.
+//! Compares the desired resources with the current ones, and computes the list of changes.
 //!
 //! Invariants:
 //! 1. Nothing is deleted, adopted or unpinned unless the request says so.
-//! 2. The order is that of dependency: tenants and providers, queues, calendars, schedules; then deletions, backwards; policies last, so
-//!    that a plan is judged by the policies that it found.
+//! 2. Changes are in dependency order: tenants and providers, queues, calendars, schedules, then deletions in reverse
+//!    order. Policies come last, so that the whole plan is checked against the policies that existed before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,40 +14,40 @@ use punctual_model::control::{
     ChangeAction, ChangeBase, DesiredState, PlannedChange, ResourceKind, ResourceName, ResourceSpec,
 };
 
-/// What somebody asks for.
+/// The desired resources of a collection, and the options for planning.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     pub collection: String,
-    /// `None`: it is to go.
+    /// The desired state of each resource. `None` requests deletion.
     pub wanted: BTreeMap<ResourceName, Option<DesiredState>>,
-    /// The version that a resource must have; 0: it is not managed.
+    /// The version that each resource must currently have. Version 0 means unmanaged.
     pub expected: BTreeMap<ResourceName, u64>,
     pub prune: bool,
     pub allow_mass_prune: bool,
     pub adopt: bool,
     pub unpin: bool,
-    /// What it replaces is pinned.
+    /// Whether this is a rollback, which pins the definitions that it replaces so that they are not applied again.
     pub is_rollback: bool,
-    /// It says nothing of the other resources of the collection.
+    /// Whether the request covers only part of the collection. Resources that it does not mention are left alone.
     pub is_partial: bool,
 }
 
-/// What is there.
+/// The existing resources and objects that a plan is computed against.
 #[derive(Clone, Debug, Default)]
 pub struct Present {
-    /// Those of the collection, and those that are wanted.
+    /// The managed resources that are in the collection or named in the request.
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
     /// Revision and canonical definition of the wanted objects that are unmanaged or have drifted.
     pub observed: BTreeMap<ResourceName, (Revision, String)>,
 }
 
-/// Why there is no plan.
+/// The reason why a plan cannot be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
-    /// It belongs to this other collection.
+    /// The resource belongs to another collection, which is named.
     Foreign(ResourceName, String),
     Unmanaged(ResourceName),
-    /// It has this version, not the expected one.
+    /// The resource has the given version instead of the expected one.
     Version(ResourceName, u64),
     Pinned(ResourceName),
     MassPrune {
@@ -59,12 +59,14 @@ pub enum Objection {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Planned {
     pub changes: Vec<PlannedChange>,
-    /// Without a manifest, and left alone: protected, or nobody asked for a prune.
+    /// Resources that have no manifest but are kept, because they are protected or pruning was not requested.
     pub kept: Vec<ResourceName>,
 }
 
+/// Computes the changes that turn `present` into the state that `request` describes.
+///
 /// # Errors
-/// The first [`Objection`].
+/// The first [`PlanError`] found.
 pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> {
     let is_member =
         |row: &&ResourceSpec| row.collection == request.collection && row.held_until.is_none();
@@ -77,7 +79,7 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
             && !request.wanted.contains_key(&row.name)
             && !renamed.contains(&row.name)
     });
-    // An empty or half-rendered directory, or that of another collection, looks like this.
+    // Pruning most of a collection usually means that the manifest directory is empty, incomplete or the wrong one.
     let (count, of) = (
         missing.clone().filter(|row| !row.desired.protect).count(),
         members.count(),
@@ -106,7 +108,8 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
                 .map(|after| of_unmanaged(request, name, observed, after))
                 .transpose()?,
         };
-        // A manifest that is applied already stays good, although that has raised the version.
+        // Check the version only if something changes. Applying a manifest raises the version, and repeating it must
+        // still succeed.
         if let Some(change) = change {
             if request
                 .expected
@@ -129,8 +132,8 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
     Ok(planned)
 }
 
-/// The resources that get a new name, by that name. A new manifest renames a resource of its collection and tenant that has
-/// no manifest any more, if both name the same job at a provider.
+/// Finds renamed resources, keyed by their new name. A new manifest renames a resource in the same collection and
+/// tenant if that resource has no manifest any more and both refer to the same provider job.
 fn renames<'a>(
     request: &'a Request,
     present: &'a Present,
@@ -223,7 +226,7 @@ fn of_managed(
         _ if current == after && row.drift.is_none() => return Ok(None),
         (None, Some(_)) => ChangeAction::Restore,
         (Some(_), Some(_)) => ChangeAction::Update,
-        // A tenant would take its history with it.
+        // A tenant is released instead of deleted, because deleting it would also delete its history.
         _ if row.desired.orphan || name.kind == ResourceKind::Tenant => ChangeAction::Release,
         _ => ChangeAction::Delete,
     };
@@ -238,7 +241,7 @@ fn of_managed(
     }
     let mut before = row.desired.clone();
     if row.drift.is_some() && after.is_some() {
-        // What was deleted by force has no fields.
+        // An object that was deleted by force has an empty definition.
         before.spec = observed.map_or_else(|| "{}".to_owned(), String::clone);
     }
     Ok(Some(PlannedChange {

@@ -1,9 +1,9 @@
-//! Evaluates policies.
+//! Evaluates the control plane's policies against a plan's changes.
 //!
 //! Invariants:
-//! 1. What cannot be evaluated is denied.
-//! 2. A change of a policy may need approval, and is never denied: no policy can lock itself in.
-//! 3. The result does not depend on how much of the plan is applied.
+//! 1. A change that cannot be evaluated is denied.
+//! 2. A change to a policy may need approval but is never denied, so no policy can prevent its own replacement.
+//! 3. The result does not depend on how much of the plan has been applied.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +19,20 @@ use punctual_model::control::{
     ResourceSpec, RuleEffect, StepPurpose,
 };
 
-/// `max_percent` says nothing of fewer resources.
+/// Minimum number of resources in scope for `max_percent` to apply.
 const PERCENT_FROM: u64 = 10;
 const ENGINE_ERROR: &str = "engine_error";
 
-/// What needs zone data. An error says why there is no answer.
+/// The policy calculations that need time zone data. Errors are messages that explain the failure.
 pub trait Times {
-    /// The shortest time between two occurrences of a schedule; `None`: it has no two.
+    /// Returns the shortest time between two occurrences of a schedule, or `None` if it has fewer than two.
     fn shortest_interval(
         &mut self,
         name: &ResourceName,
         spec: &str,
     ) -> Result<Option<Millis>, String>;
 
-    /// The first opening of a window after an instant.
+    /// Returns the first time after `after` at which the change window opens.
     fn opening(
         &mut self,
         window: &ChangeWindow,
@@ -40,7 +40,7 @@ pub trait Times {
     ) -> Result<Option<Timestamp>, String>;
 }
 
-/// What is judged.
+/// The planned changes that policies are evaluated against, with their collection.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     pub collection: &'a str,
@@ -50,7 +50,7 @@ pub struct Subject<'a> {
     pub now: Timestamp,
 }
 
-/// Of the versions of one policy, that which counts at `now`.
+/// Returns the version of a policy that is in effect at `now`.
 #[must_use]
 pub fn in_effect(versions: &[PolicyVersion], now: Timestamp) -> Option<&PolicyVersion> {
     versions.iter().rfind(|version| version.effective_at <= now)
@@ -150,7 +150,7 @@ impl Judge<'_> {
             self.find(RuleEffect::Deny, ENGINE_ERROR, None, why);
         }
         let is_covered = !changes.is_empty() || !policies.is_empty();
-        // Repairs over the blast radius wait for approval, also if the policy names no approvers.
+        // Repairs that exceed the blast radius need approval, even if the policy names no approvers.
         let anyone = (is_over && are_repairs(&changes)).then(|| Approvers {
             count: 1,
             expires_after: Millis::days(1),
@@ -197,7 +197,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Resources in scope before and after the plan.
+    /// Counts the resources in the policy's scope before and after the plan.
     fn totals(&self) -> (u64, u64) {
         let Subject {
             collection,
@@ -228,7 +228,8 @@ impl Judge<'_> {
             })
     }
 
-    /// Quota and blast radius. Whether the latter is exceeded.
+    /// Checks the resource quota and the limits on a plan's size (its blast radius). Returns whether the blast radius
+    /// is exceeded.
     fn limits(&mut self, changes: &[&PlannedChange]) -> bool {
         let rules = &self.policy.rules;
         let (before, after) = self.totals();
@@ -333,7 +334,7 @@ const fn is_of_member(change: &PlannedChange) -> bool {
     )
 }
 
-/// A rule's name, and what is wrong.
+/// The name of a violated rule, and a description of the violation.
 type Broken = (&'static str, String);
 
 fn too_often(
@@ -359,7 +360,7 @@ fn too_often(
     }
 }
 
-/// The rules that need nothing but the definition.
+/// Checks the rules that depend only on a resource's definition, and returns the violations.
 pub(crate) fn broken_rules(
     rules: &PolicyRules,
     name: &ResourceName,
@@ -414,10 +415,10 @@ pub(crate) fn broken_rules(
     broken
 }
 
-/// What a schedule runs or calls.
+/// Extracts the commands, SQL and URLs that a schedule's job uses.
 fn commands(spec: &Value) -> Vec<String> {
     let payload = &spec["payload"];
-    // A worker reads a command's fields from a list too, by position.
+    // Workers also accept the payload as an array of positional fields, so check that form too.
     let argv = [&payload["argv"], &payload[0]]
         .into_iter()
         .filter_map(Value::as_array);

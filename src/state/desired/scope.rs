@@ -1,11 +1,12 @@
-//! Globs, and what a policy is about.
+//! Decides which resources and changes fall within a policy's scope, using glob patterns.
 
 use crate::desired::document;
 use punctual_model::control::{
     DesiredState, PlannedChange, PolicyScope, PolicyVersion, ResourceKind, ResourceName,
 };
 
-/// `*` stands for any text, and nothing else is special. Not a library's: apply uses it, so it must never change.
+/// Matches `text` against a pattern in which only `*` is special. No library is used, because the state machine depends
+/// on this behaviour never changing.
 pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     let mut pieces = pattern.split('*');
     let Some(rest) = pieces.next().and_then(|first| text.strip_prefix(first)) else {
@@ -18,13 +19,13 @@ pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     rest.is_some_and(|rest| rest.ends_with(last))
 }
 
-/// An empty list allows everything.
+/// Whether `text` matches any of the patterns. An empty list allows everything.
 pub(crate) fn allows(patterns: &[String], text: Option<&str>) -> bool {
     patterns.is_empty()
         || text.is_some_and(|text| patterns.iter().any(|pattern| glob(pattern, text)))
 }
 
-/// Whether a resource in this state is in scope, whatever is done to it.
+/// Whether a resource in this state is in the policy's scope, regardless of the kind of change.
 pub(crate) fn selects(
     scope: &PolicyScope,
     collection: &str,
@@ -38,7 +39,7 @@ pub(crate) fn selects(
                 .as_str()
                 .is_some_and(|text| glob(pattern, text))
         };
-        // What cannot be read is in scope, and is denied there.
+        // An unreadable definition counts as in scope, so that the policy denies it.
         spec.is_null() || scope.labels.iter().all(has)
     };
     allows(&scope.collections, Some(collection))
@@ -50,7 +51,8 @@ pub(crate) fn selects(
         && (scope.labels.is_empty() || has_labels())
 }
 
-/// The state before counts as the one after does, so that no change escapes a policy by dropping a label.
+/// Whether a change is in the policy's scope. Both the old and the new state count, so a change cannot escape a policy
+/// by removing a label.
 pub(crate) fn covers(scope: &PolicyScope, collection: &str, change: &PlannedChange) -> bool {
     let mut states = change.before.iter().chain(&change.after);
     (scope.actions.is_empty() || scope.actions.contains(&change.action))

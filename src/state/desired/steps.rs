@@ -1,10 +1,15 @@
-//! The state machine of a resource at providers: here what plans and people ask of it, in `attempt` what workers report.
+//! Implements the state machine that reconciles one resource with its job at an external provider. This file handles
+//! plans and operator actions, and `attempt` handles workers' reports.
 //!
-//! Callers: `state::control`. Invariants, which `tests` holds against random interleavings:
-//! 1. A call is allowed only for the newest version, under the present policies, and within every cap.
-//! 2. At most one call is unresolved. Only an observation resolves it, or an operator who abandons the operation.
-//! 3. Each distinct call has a higher fence than all before it; a repeat has the same fence and token.
-//! 4. A move enables one side only after the other was seen disabled. Its undo is the move in the other direction.
+//! Invariants, which `tests` checks under random interleavings:
+//! 1. A request to a provider is allowed only for the newest version, under the current policies, and within every
+//!    concurrency limit.
+//! 2. At most one request has an unknown outcome. Only observing the job resolves it, unless an operator abandons the
+//!    operation.
+//! 3. Each distinct request has a higher fencing number than all earlier ones. A retry has the same fencing number and
+//!    idempotency token.
+//! 4. A move enables one side only after the other was observed to be disabled. Undoing a move is a move in the other
+//!    direction.
 
 mod attempt;
 mod caps;
@@ -44,11 +49,11 @@ const MOVE: [StepKind; 6] = [
     DeleteSource,
 ];
 
-/// One resource during one command.
+/// Advances one resource's reconciliation during one command.
 pub struct Machine<'a> {
     pub row: &'a mut Reconciliation,
     pub now: Timestamp,
-    /// Grows with the log.
+    /// Log index of the current entry.
     pub token: u64,
     /// Feature level of the cluster.
     pub level: u16,
@@ -56,7 +61,8 @@ pub struct Machine<'a> {
     pub evidence: Vec<(&'static str, Evidence)>,
 }
 
-/// Enough of it for the gate and, from feature level 3 on, for the audit log.
+/// Trims an evaluation to the findings needed to permit or block a step and, from feature level 3 on, for the audit
+/// log.
 fn brief(mut evaluation: Evaluation, level: u16) -> Evaluation {
     evaluation.findings.retain(|finding| !finding.is_shadow);
     evaluation.findings.dedup_by(|one, other| {
@@ -68,7 +74,8 @@ fn brief(mut evaluation: Evaluation, level: u16) -> Evaluation {
     evaluation
 }
 
-/// Its plan may be forgotten, so an operation keeps what approvals are judged by.
+/// Builds a stand-in plan for checking approvals. The operation keeps its own copy of these fields, because its plan
+/// may be deleted.
 fn as_plan(operation: &ResourceOperation) -> ChangePlan {
     ChangePlan {
         author: Signed {
@@ -81,7 +88,8 @@ fn as_plan(operation: &ResourceOperation) -> ChangePlan {
     }
 }
 
-/// Approvals do not expire while an operation waits for a provider, and an undo needs none.
+/// Number of approvals that the operation still needs. Approvals do not expire while an operation waits for a provider,
+/// and an undo needs none.
 #[must_use]
 pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
     let goes_back = operation.prior_version == operation.resource_version
@@ -109,7 +117,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Replaces the operation by one that leads to `spec`, which `plan` has just written.
+    /// Replaces the current operation with one that brings the job to `spec`, which `plan` has just written.
     pub fn intend(
         &mut self,
         spec: &ResourceSpec,
@@ -133,7 +141,8 @@ impl<'a> Machine<'a> {
                 (StepPurpose::Apply, &[Put], Millis::ZERO)
             };
         row.site.desired = spec.desired.clone();
-        // A version that the provider has not taken it may reject, and the job that is there would go on running.
+        // Disable the job with its observed definition. The provider might reject a version that it has not accepted
+        // yet, leaving the job running.
         if purpose == StepPurpose::Delete
             && row.operation.ended != Some(StepStatus::Succeeded)
             && let Some(job) = &row.checkpoint.observed
@@ -175,10 +184,11 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// The next call is a new one.
+    /// Raises the fencing number, so that the next request to the provider is a new request and not a retry.
     fn raise_fence(&mut self) {
         let operation = &mut self.row.operation;
-        // With the time in it, a cluster that is set up anew gets past the fences that its predecessor left.
+        // Adding the time lets a recreated cluster exceed the fencing numbers that its predecessor left at the
+        // provider.
         let fresh = self
             .token
             .saturating_add(self.now.since(Timestamp::EPOCH).0);
@@ -194,7 +204,7 @@ impl<'a> Machine<'a> {
         operation.due_at = self.now;
     }
 
-    /// The present step is done, as `how` says.
+    /// Completes the current step and starts the next. `how` is the text for the audit record.
     pub fn advance(&mut self, how: &str) {
         self.note("step.verified", how);
         if let (Some(EnableTarget), Some(cut)) = (self.row.step(), self.row.operation.cut_at) {
@@ -229,14 +239,14 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Turns a move round, as a new version. No call is unresolved.
+    /// Reverses a move, as a new resource version. No request may have an unknown outcome.
     pub fn undo(&mut self, why: &str) {
         self.note("move.undo", why);
         self.end_unapproved_takeover();
         self.archive();
         self.row.operation.repair_at = None;
         let row = &mut *self.row;
-        // Also by a call that is still on its way.
+        // Assume that the target is enabled if a request that is still in flight could enable it.
         let is_on = row.site.fenced > 0
             && row
                 .checkpoint
@@ -263,7 +273,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// Whether `job`, at the site of the present step, is somebody else's.
+    /// Whether `job`, observed at the current step's provider, belongs to another owner.
     fn is_foreign(&self, job: Option<&ObservedJob>) -> bool {
         let site = self.row.subject();
         !site.takes_over
@@ -274,7 +284,8 @@ impl<'a> Machine<'a> {
             })
     }
 
-    /// Judges what is observed while no operation is open.
+    /// Checks an observed job for drift while no operation is open, and repairs or quarantines it as its drift class
+    /// requires.
     fn compare(&mut self, job: Option<&ObservedJob>) {
         if self.is_foreign(job) {
             return self.quarantine(QuarantineCause::Conflict);
@@ -311,8 +322,10 @@ impl<'a> Machine<'a> {
         }
     }
 
+    /// Applies an operator's action, such as pause, approve or undo.
+    ///
     /// # Errors
-    /// The action does not fit; nothing has changed then.
+    /// The action is not valid in the current state. Nothing is changed.
     pub fn steer(&mut self, command: &SteerResource) -> Result<(), ControlRefusal> {
         let row = &mut *self.row;
         let unfit = |why: &str| Err(ControlRefusal::Busy(why.to_owned()));
@@ -360,8 +373,8 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
-    /// Gives the operation up, with its unresolved call. A move whose new job does not run yet is turned round instead:
-    /// without its source, a repair would start the new job beside the old one.
+    /// Abandons the operation and any unresolved request. A move whose new job is not running yet is reversed instead.
+    /// Otherwise its source would be forgotten, and a repair would start the new job alongside the old one.
     fn abandon(&mut self) {
         let row = &mut *self.row;
         (row.may_have_applied, row.quarantine) = (None, None);
@@ -372,7 +385,7 @@ impl<'a> Machine<'a> {
         }
         (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Cancelled), None);
         if row.source.take().is_some() {
-            // It may be the job of the other side.
+            // The last observation may be of the job at the move's other provider.
             row.checkpoint.observed = None;
         }
     }

@@ -1,4 +1,4 @@
-//! Tables for the planner, the hashes and the rules.
+//! Tests the planner, plan hashes and policy rules.
 
 use serde_json::json;
 
@@ -202,7 +202,7 @@ fn only_a_star_is_special_in_a_glob() {
     }
 }
 
-/// Zone data that has lost a zone.
+/// A test double that fails as if the time zone were missing.
 struct Broken;
 
 impl Times for Broken {

@@ -4,7 +4,7 @@
 
 use punctual_model::control::{Evaluation, PolicyFinding, PolicyVersion, RuleEffect};
 
-/// Findings that one audit record names.
+/// Maximum number of policy findings listed in one audit record.
 const FINDINGS_NAMED: usize = 10;
 
 /// Names a policy that has no finding, and the rules that it checked.
@@ -52,7 +52,7 @@ fn finding(found: &PolicyFinding) -> String {
     )
 }
 
-/// `None`: no active policy covers the changes.
+/// Describes an evaluation for the audit log. Returns `None` if no active policy covers the changes.
 #[must_use]
 pub fn describe(evaluation: &Evaluation) -> Option<String> {
     let mut enforced: Vec<_> = evaluation

@@ -1,7 +1,7 @@
-//! The rows in which the states of two nodes differ.
+//! Finds the rows in which two nodes' states differ, for `store verify --peer`.
 //!
-//! Callers: `store verify --peer`. Invariant: nothing is written. The state that is behind is brought up to the other one in
-//! memory, from the other one's log: what that has applied is committed.
+//! Invariant: nothing is written. The lagging state catches up in memory from the other node's log, whose applied
+//! entries are known to be committed.
 
 use std::sync::Arc;
 
@@ -14,19 +14,19 @@ use punctual_model::command::codec;
 use punctual_store::log::{LogBody, LogRecord};
 use punctual_store::{Family, Txn, View};
 
-/// Most log that is replayed in memory.
+/// Maximum number of log bytes replayed in memory.
 pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
 
-/// Reads the entries from one index up to before another.
+/// Reads the log entries from the first index up to, but not including, the second.
 pub type Log<'a> = &'a dyn Fn(u64, u64) -> Result<Vec<LogRecord>, Fault>;
 /// A node's state, and its log.
 pub type Side<'a> = (Arc<dyn View>, Log<'a>);
 
-/// Tells `differs` each row that is not the same on both sides, and how. Answers the log index at which they were compared;
-/// `None`: the entries between the two are purged, or more than 256 MiB.
+/// Calls `differs` with each row that differs between the nodes, and a description. Returns the log index at which they
+/// were compared, or `None` if the entries between the two states are purged or exceed 256 MiB.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or applying.
+/// Any [`Fault`] from reading rows or applying entries.
 pub fn compare(
     own: Side<'_>,
     peer: Side<'_>,
@@ -67,7 +67,7 @@ fn next_index(state: &Resident) -> u64 {
     state.applied.position.map_or(0, |at| at.index + 1)
 }
 
-/// `view` with the entries of `log` before `end`.
+/// Applies the entries of `log` before `end` on top of `view`, in memory. Returns `None` if entries are missing.
 fn replayed(
     state: &mut Resident,
     view: Arc<dyn View>,

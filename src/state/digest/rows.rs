@@ -1,6 +1,5 @@
-//! The rows of an image as every replica has them, in order and in portions.
-//!
-//! Callers: [`super`], [`super::compare`]; `node` discards the files of what is left out here.
+//! Scans a store snapshot incrementally in key order, producing the same rows on every replica. It skips expired rows
+//! and converts older record formats.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -13,7 +12,8 @@ use punctual_model::retention::RetentionClass;
 use punctual_store::keys::{self, history_bucket, idempotency_bucket_start};
 use punctual_store::{Direction, Family, KeyRange, View, due, value};
 
-/// Keys that are absent whether a node still has their bytes or not; ascending within a family.
+/// Returns the key ranges that count as deleted even if a node still stores them, in ascending order within each
+/// family.
 #[must_use]
 pub fn below_watermarks(cluster: &ClusterState) -> Vec<(Family, KeyRange)> {
     let mut ranges = Vec::new();
@@ -30,7 +30,8 @@ pub fn below_watermarks(cluster: &ClusterState) -> Vec<(Family, KeyRange)> {
     ranges
 }
 
-/// `bytes` in the present format, if they are in an earlier one: after an upgrade one node may have replayed what another had written.
+/// Converts a row from an older format to the current one, or returns `None` if that is not needed. After an upgrade,
+/// nodes may store the same row in different formats.
 pub(super) fn rewritten(family: Family, key: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
     let is_raw = family == Family::Body || (family == Family::Meta && key == keys::MEMBERSHIP);
     if is_raw {
@@ -61,7 +62,7 @@ impl Rows {
         Self { view, left }
     }
 
-    /// Shows `visit` the next rows until they add up to `bytes`. Whether there are more.
+    /// Passes about `bytes` more bytes of rows to `visit`. Returns whether rows remain.
     pub(super) fn read(
         &mut self,
         mut bytes: usize,

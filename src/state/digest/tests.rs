@@ -1,4 +1,4 @@
-//! Digests tell states apart, and nothing else.
+//! Tests that digests differ exactly when the states differ.
 
 use super::*;
 use crate::testkit::{World, a_put, complete};

@@ -1,4 +1,5 @@
-//! Executions whose time has come, the alarms of schedules, and the steps of batches and chains.
+//! Processes due index entries: executions that become ready or time out, schedule alarms, and the steps of batches and
+//! chains.
 
 use crate::apply::{Apply, Verdict};
 use crate::batches::host_deadlines;
@@ -19,9 +20,8 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason};
 use punctual_store::{Family, keys};
 
-/// Carries out each entry that its owner still has and whose time has come; passes over the rest.
-/// The entry leaves the index either way: one whose owner does not have it was deleted when the
-/// owner moved.
+/// Processes each entry that is due and that its object still refers to. An outdated entry is ignored; it was removed
+/// from the index when its object changed.
 impl Apply for ProcessDue {
     fn weight(&self) -> usize {
         let weight = |entry: &DueEntry| match entry.kind {
@@ -133,7 +133,7 @@ const fn out_of_time() -> Final {
     Final::plain(ExecutionState::DeadLettered, FinalReason::TotalTimeout)
 }
 
-/// Makes a waiting or backing-off execution ready, unless all its time has passed.
+/// Makes a waiting or backing-off execution ready, or ends it if its total timeout has passed.
 fn ripen(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
     let is_over = |end| end <= context.now;
     if execution.total_deadline().is_some_and(is_over) {

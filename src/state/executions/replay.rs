@@ -1,4 +1,4 @@
-//! Running a dead letter again: once, unless somebody insists.
+//! Replays a dead letter as a new execution. Without `force`, each dead letter is replayed only once.
 
 use super::submit::submitted;
 use super::{NewExecution, create_linked};
@@ -22,9 +22,9 @@ use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Creates an execution with everything that the dead letter had: payload, settings, unique key, and the occurrence that it
-/// stands for. It runs beside whatever is open of its schedule, and counts as open for what comes after it.
-/// With `force`, any finished execution can be the original.
+/// Creates an execution with the dead letter's payload, settings, unique key and occurrence. It may run alongside its
+/// schedule's open executions, and later runs see it as an overlap. With `force`, any finished execution can be
+/// replayed.
 impl Apply for ReplayExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -69,7 +69,7 @@ impl Apply for ReplayExecution {
 /// Runs a finished execution again, and notes that in its history row. With `force` it does not wait for dependencies.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn replay(
     context: &mut Context<'_>,
     ((class, bucket), mut done): (Place, FinalExecution),
@@ -93,7 +93,7 @@ pub(crate) fn replay(
     Ok(created)
 }
 
-/// The schedule whose occurrence a dead letter stands for, if it is still there.
+/// Loads the schedule that created the dead letter, if it still exists.
 fn schedule_of(
     context: &Context<'_>,
     dead: &Execution,
@@ -105,7 +105,7 @@ fn schedule_of(
     Ok(found.filter(|(schedule, _)| schedule.incarnation == occurrence.incarnation))
 }
 
-/// What must hold beside room for one more.
+/// Checks a replay's preconditions: hosts, unique key, the schedule's `max_open`, queue access and quotas.
 fn may_run_again(
     context: &Context<'_>,
     dead: &Execution,
@@ -133,7 +133,7 @@ fn may_run_again(
             return Ok(Err(Refusal::Overlap { blocker }));
         }
     }
-    // Its queue may have been deleted since; then it comes into being again, as for any submission.
+    // If the queue has been deleted since, it is created again, as for any submission.
     let Some(queue) = context.state.queue_name(dead.queue) else {
         return Ok(Err(Refusal::QueueNotFound));
     };
@@ -158,7 +158,7 @@ fn run_again(
     };
     let mut template = dead.template.clone();
     if context.operation.is_some() && dead.operation.is_none() {
-        // Live work of the same kind goes first.
+        // Bulk replays get a lower priority, so that regular jobs run first.
         template.priority = template.priority.saturating_sub(1);
     }
     let new = NewExecution {

@@ -1,4 +1,4 @@
-//! Changing when a waiting execution may run.
+//! Changes the time at which an unleased execution may run.
 
 use crate::apply::{Apply, Verdict};
 use crate::checks;
@@ -15,8 +15,8 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::{Family, keys};
 
-/// Before its first lease the due time moves, and with it the start deadline; after that the next attempt does, which
-/// spends no attempt. Log order decides between this, a grant and a deadline.
+/// Before the first lease, moves the due time and the start deadline with it. Afterwards, moves the next attempt
+/// without using one up. Log order decides races with a grant or a deadline.
 impl Apply for RescheduleExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()

@@ -1,4 +1,4 @@
-//! Direct submissions: chosen ids, unique keys, quotas, then [`super::create`].
+//! Applies direct job submissions. It checks client-chosen ids, unique keys and quotas, then creates the execution.
 
 use super::{NewExecution, create_timed, room_for};
 use crate::apply::{Apply, Verdict};
@@ -16,8 +16,8 @@ use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
-/// Creates an execution, or answers the one that stands for it already: by its chosen id (open, or
-/// final and still kept) or by its unique key. What exists is answered whatever the quotas say.
+/// Creates an execution, or returns the existing one with the same client-chosen id (open or still in the history) or
+/// unique key. An existing execution is returned even if a quota is full.
 impl Apply for SubmitExecution {
     fn weight(&self) -> usize {
         1 + self
@@ -105,13 +105,13 @@ impl Apply for SubmitExecution {
             buffered: false,
             awaited,
         };
-        // The room was found above, and nothing has taken it since.
+        // The quotas were checked above, so this cannot be rejected.
         let id = create_timed(context, new, links, self.due_offset)??;
         Ok(submitted(written, tenant, id))
     }
 }
 
-/// The answer of whatever makes or finds an execution.
+/// Builds the outcome of a command that creates an execution or returns an existing one.
 pub(crate) const fn submitted(
     written: Written,
     tenant: TenantNo,
@@ -124,11 +124,10 @@ pub(crate) const fn submitted(
     }
 }
 
-/// Whether the chosen id is taken: `Some(Ok)` by the same content, `Some(Err)` by something else,
-/// `None`: free.
+/// Checks a client-chosen id. Returns `None` if it is free, `Some(Ok)` if an identical submission has it, and
+/// `Some(Err)` on a conflict.
 ///
-/// An id that could be a minted one of the tenant is never free: it belongs to an execution that
-/// was, is or will be.
+/// An id in the format of the tenant's generated ids always conflicts, because a past or future execution may have it.
 fn by_chosen_id(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -157,13 +156,13 @@ fn by_chosen_id(
 enum Taken {
     /// No unique key, or nobody holds it.
     Free,
-    /// The holder answers.
+    /// Return this existing execution instead of creating one.
     Existing(ExecutionId),
-    /// This execution gives way: the holder, or the one that waits for the holder, as the new one then does.
+    /// Replace this execution. If it was waiting for the key's holder, the new execution waits instead.
     Replaceable(Box<Execution>, Option<After>),
-    /// The new one waits for the holder.
+    /// The key's holder has started, so the new execution waits for it.
     Started(After),
-    /// The holder stays.
+    /// Reject the submission, and keep the key's holder.
     Refused(Refusal),
 }
 

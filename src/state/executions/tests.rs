@@ -1,4 +1,4 @@
-//! Creating, finding again, refusing, deleting, and what time does to executions outside a lease.
+//! Tests creating, deduplicating, rejecting and deleting executions, and the timers of unleased executions.
 
 use super::*;
 use crate::history;
@@ -151,7 +151,7 @@ fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
     assert_eq!(world.budget(), 3, "row, line, pointer");
     assert_eq!(created(&mut world, mine.clone()), Written::Existing);
     assert_eq!(refused(&mut world, other.clone()), Refusal::IdConflict);
-    // In one entry, too.
+    // A duplicate within the same log entry is detected too.
     let second = SubmitExecution {
         id: Some(ExecutionId::new("order-78").unwrap()),
         ..mine.clone()
@@ -173,12 +173,12 @@ fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
         )
     };
     assert!(!existing(&outcomes[0]) && existing(&outcomes[1]));
-    // After the end it still answers.
+    // The id still refers to the execution after it has finished.
     let lease = world.grant("w1", &id).lease;
     world.report("w1", &lease, complete());
     assert_eq!(created(&mut world, mine), Written::Existing);
     assert_eq!(refused(&mut world, other.clone()), Refusal::IdConflict);
-    // Deleted, it is free again.
+    // Deleting the execution frees the id.
     world.one(delete_command(&id));
     assert_eq!(created(&mut world, other), Written::Created);
 }
@@ -296,7 +296,7 @@ fn with_keep_latest_the_last_payload_runs_after_the_holder() {
     let lease = world.grant("w1", &holder).lease;
     let (written, mut next) = latest(&mut world, "2");
     assert_eq!(written, Written::Created);
-    // More often than one execution may have dependents.
+    // Replace the waiting execution more times than the limit on dependents.
     for n in 3..=40 {
         let (written, newer) = latest(&mut world, &n.to_string());
         assert_eq!(written, Written::Replaced);
@@ -364,7 +364,7 @@ fn a_tenant_opens_no_more_than_its_quota() {
     };
     let more = submission(world.now);
     assert_eq!(refused(&mut world, more.clone()), full);
-    // A leased one is open.
+    // A leased execution still counts as open.
     let lease = world.grant("w1", &first).lease;
     assert_eq!(refused(&mut world, more.clone()), full);
     world.report("w1", &lease, complete());

@@ -1,4 +1,4 @@
-//! Ends without a word of the worker.
+//! Tests leases that expire or are revoked.
 
 use super::*;
 use crate::testkit::*;
@@ -80,7 +80,7 @@ fn an_election_gives_every_lease_a_fresh_duration() {
     let (a, b) = (world.plain(), world.plain());
     let plain = world.grant("w1", &a).lease;
     let unconfirmed = granted_with(&mut world, &b, Some(Millis::secs(2)));
-    // Nobody leads for longer than either could live.
+    // The cluster has no leader for longer than either lease would last.
     world.advance(Millis::secs(60));
     world.term = 2;
     world.one(Command::Admin(AdminCommand::TakeOffice(TakeOffice {
@@ -143,7 +143,7 @@ fn a_total_time_out_stops_a_running_attempt_for_good() {
 
 #[test]
 fn a_total_time_out_ends_what_backs_off_or_is_ready_through_its_one_due_entry() {
-    // Backing off past the bound.
+    // Case 1: the backoff lasts beyond the total timeout.
     let mut world = World::new();
     let mut first = submission(world.now);
     first.template.timeouts.total = Some(Millis::secs(5));
@@ -155,7 +155,7 @@ fn a_total_time_out_ends_what_backs_off_or_is_ready_through_its_one_due_entry() 
     assert_eq!(world.process_due(), 1);
     assert_eq!(world.must_have_ended(&id).reason, FinalReason::TotalTimeout);
 
-    // Ready again before the bound, and nobody takes it.
+    // Case 2: the execution is ready again before the total timeout, but no worker claims it.
     let mut world = World::new();
     let mut second = submission(world.now);
     second.template.timeouts.total = Some(Millis::secs(5));

@@ -1,6 +1,6 @@
-//! Pages of the change feed, oldest first.
+//! Reads the change feed in pages, oldest first.
 //!
-//! Callers: `api`. Invariant: a page holds every wanted event between the position that it was given and the one that it gives.
+//! Invariant: a page contains every matching event between its start position and the position that it returns.
 
 use std::ops::ControlFlow;
 
@@ -13,27 +13,27 @@ use punctual_model::retention::RetentionClass;
 use punctual_store::keys::{self, HistoryKey};
 use punctual_store::{Direction, Family, KeyRange, value};
 
-/// Events, and where to go on.
+/// A page of feed events, with the position to continue from.
 #[derive(Clone, Debug)]
 pub struct FeedPage {
     pub events: Vec<(FeedPosition, FeedEvent)>,
-    /// Behind the last event that was looked at, wanted or not.
+    /// The position to continue after. It covers every event examined, including those filtered out.
     pub next: FeedPosition,
-    /// It ended at a bound, not at the end of the feed.
+    /// Whether the page stopped at a size limit before the end of the feed.
     pub is_cut: bool,
 }
 
-/// Why the feed cannot go on from a position.
+/// The reason why the feed cannot be read from a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missed {
     Off,
-    /// Events are kept only behind this entry.
+    /// The position is too old. Only events after this log index are retained.
     Before(u64),
-    /// The log ends at this entry.
+    /// The position is in the future. The log ends at this index.
     Beyond(u64),
 }
 
-/// The events behind `after` that `keep` wants. Blocks on the disk.
+/// Reads the events after `after` for which `keep` returns true. Blocks on disk I/O.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.

@@ -1,4 +1,4 @@
-//! What the end of an execution does to history and to its schedule.
+//! Tests how finishing an execution updates the history and its schedule.
 
 use super::*;
 use crate::testkit::*;
@@ -30,7 +30,7 @@ fn planned(at: Timestamp) -> Planned {
     }
 }
 
-/// Puts the schedule with its first occurrence now.
+/// Creates the schedule, with its first occurrence due now.
 fn put(world: &mut World, spec: ScheduleSpec) {
     let now = world.now;
     let outcome = world.one(Command::Schedule(ScheduleCommand::Put(Box::new(
@@ -65,7 +65,7 @@ fn status(world: &World) -> ScheduleStatus {
     punctual_store::value::decode(&bytes.expect("the status exists")).unwrap()
 }
 
-/// Fires the planned occurrence; the rule goes on at `next`.
+/// Fires the planned occurrence, and plans the following one at `next`.
 fn fire(world: &mut World, next: Option<Timestamp>) -> ExecutionId {
     let (row, at) = (schedule(world), status(world));
     let planned_now = at.next.expect("something is planned");
@@ -102,7 +102,7 @@ fn run(world: &mut World, id: &ExecutionId, action: punctual_model::command::lea
 
 fn ledger(world: &World) -> Vec<LedgerRow> {
     let mut rows = world.rows(Family::History, &[]);
-    // class u8, bucket u32, tenant u32, tag.
+    // The key starts with the class (u8), bucket (u32) and tenant (u32), so the tag is byte 9.
     rows.retain(|key, _| key.get(9) == Some(&keys::LEDGER));
     let decode = |bytes: Vec<u8>| punctual_store::value::decode(&bytes).unwrap();
     rows.into_values().map(decode).collect()
@@ -241,7 +241,7 @@ fn an_after_end_rule_plans_from_the_end_of_what_ran() {
     world.report("w1", &lease, complete());
     let expected = START.plus(Millis::secs(608));
     assert_eq!(status(&world).next, Some(planned(expected)));
-    // The next one ends after the rule does.
+    // Keep running until the next occurrence would fall after the rule's `end_at`.
     let id = fire(&mut world, None);
     let lease = world.grant("w1", &id).lease;
     world.advance(Millis::secs(9));
@@ -301,7 +301,7 @@ fn what_was_fired_by_hand_is_in_the_ledger_and_counts_to_no_bound() {
     let mut world = World::new();
     put(&mut world, spec(When::Cron("* * * * *".into())));
     let nominal_at = world.now;
-    // Two by hand at the very instant of an occurrence: none takes the place of another.
+    // Trigger two manual runs at exactly the scheduled time. None of the three history rows may overwrite another.
     let by_rule = fire(&mut world, Some(START.plus(Millis::minutes(1))));
     world.trigger(daily().as_str());
     world.trigger(daily().as_str());
@@ -349,7 +349,7 @@ fn executions_outlive_their_schedule() {
             cancel_open: None,
         },
     )));
-    // Another of the name must not count it.
+    // A new schedule with the same name must not count the old execution.
     put(&mut world, spec(When::Cron("* * * * *".into())));
     assert_ne!(schedule(&world).incarnation, old);
     run(&mut world, &id, complete());

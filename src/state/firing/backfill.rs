@@ -1,7 +1,7 @@
-//! Backfills: runs of past scheduled times that a request asks for.
+//! Applies backfills, which run a schedule's past scheduled times on request.
 //!
-//! A backfill runs whether or not its schedule is paused, and moves no cursor. Where the rule would skip a run because of an
-//! overlap or a quota, a backfill waits.
+//! A backfill runs even if its schedule is paused, and does not move the cursor. Where a regular run would be skipped
+//! because of an overlap or a quota, a backfill waits.
 
 use super::overlap;
 use crate::apply::{Apply, Verdict};
@@ -45,7 +45,7 @@ fn check_overlap(
 /// Creates the execution of a past time, and writes the schedule's status.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn create(
     context: &mut Context<'_>,
     (schedule, status): (&Schedule, &mut ScheduleStatus),
@@ -55,7 +55,7 @@ pub(crate) fn create(
     if let Err(refusal) = check_overlap(schedule, status, options) {
         return Ok(Err(refusal));
     }
-    // As a replay, a run on every host leaves out the hosts that succeeded.
+    // Treat a run on every host as a replay, so that it skips the hosts that already succeeded.
     let replay_of = match options.skip_succeeded && schedule.spec.each.is_some() {
         true => recorded::unsuccessful(context, schedule.tenant, &schedule.id, nominal_at)?,
         false => None,
@@ -144,7 +144,7 @@ impl Apply for BackfillChain {
             // Checking the children too keeps the backfill from getting far ahead of them.
             check_overlap(&schedule, &status, self.options)?;
             executions::room_for(context, tenant, Some(schedule.queue), None)?;
-            // That join would run once for two runs of its parents.
+            // If the time is already in progress, the schedule would run only once for two runs of its parents.
             let join = joins::find(context, tenant, id, &ChainRun::At(*at))?;
             if join.is_some_and(|join| join.is_inherited && join.skipped_at.is_none()) {
                 return Err(Refusal::ChainUnderWay.into());
@@ -165,7 +165,8 @@ impl Apply for BackfillChain {
     }
 }
 
-/// Opens the join of a backfill, in place of any that was skipped or that the first parent has not reached.
+/// Creates the join in which a backfilled run waits. It replaces a join that was skipped or that the first parent has
+/// not reported to.
 fn wait_in_join(
     context: &mut Context<'_>,
     schedule: &Schedule,

@@ -1,11 +1,12 @@
-//! What becomes of a new execution of a schedule while others of it are open.
+//! Applies a schedule's overlap policy, which decides whether a new run starts, waits, is skipped or cancels the runs
+//! that are still open.
 //!
-//! Callers: `firing` asks [`judge`] (and so does `api`, to explain), creates, and calls [`enter`] for one that has to wait; whatever ends an execution calls
-//! [`start_next`]; edits call [`start_all`].
 //! Invariants:
-//! 1. A buffered execution is open and in `status.buffered`, oldest first. While there is one, another is open that is not.
-//! 2. The entry that ends the last of the others starts the oldest buffered one, paused or not: it was created before.
-//! 3. Nothing gives way before the new execution is there, so a refusal changes nothing.
+//! 1. A buffered execution is open and listed in `status.buffered`, oldest first. While any is buffered, at least one
+//!    unbuffered execution is open.
+//! 2. The entry that ends the last unbuffered execution starts the oldest buffered one. A pause does not prevent this,
+//!    because the execution already exists.
+//! 3. No execution is cancelled before the new one has been created, so a rejection changes nothing.
 
 use super::skips;
 use crate::batches::host_runs;
@@ -21,19 +22,19 @@ use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipReason, SkipRecord};
 use punctual_store::{Family, keys};
 
-/// Running executions that one occurrence asks to stop; the next one asks the rest.
+/// Maximum number of running executions that one occurrence cancels. Later occurrences cancel the rest.
 const STOPPED_AT_ONCE: usize = 100;
 
-/// Open executions that do not wait for others, oldest first.
+/// Returns the schedule's open executions that are not buffered, oldest first.
 pub fn running(status: &ScheduleStatus) -> impl Iterator<Item = &ExecutionId> {
     let is_running = |id: &&ExecutionId| !status.buffered.contains(id);
     status.open.iter().filter(is_running)
 }
 
-/// Whether one more execution has to wait for the end of the others.
+/// Whether a new execution must be buffered until the schedule's other executions end.
 ///
 /// # Errors
-/// The open execution that forbids it.
+/// The id of the blocking execution, if the policy allows no new one.
 pub fn judge(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, ExecutionId> {
     let Some(blocker) = running(status).next() else {
         return Ok(false);
@@ -52,10 +53,10 @@ pub fn judge(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, Exe
     }
 }
 
-/// Puts the newest open execution into the buffer, and lets those that the policy gives up for it go.
+/// Buffers the newest open execution, and cancels the executions that it replaces under the policy.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn enter(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -81,7 +82,7 @@ pub(crate) fn enter(
     Ok(())
 }
 
-/// Ends what no worker has, and asks the workers of the rest.
+/// Cancels the schedule's unleased executions, and asks the workers of leased ones to stop. Buffered executions stay.
 fn stop_running(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -106,8 +107,8 @@ fn stop_running(
     Ok(())
 }
 
-/// Ends an execution that no worker has for the sake of a newer one. An occurrence that never ran is recorded as skipped:
-/// each nominal time has one outcome.
+/// Cancels an unleased execution in favour of a newer one. An occurrence that never ran is recorded as skipped, so that
+/// each scheduled time has one outcome.
 fn displace(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -124,7 +125,7 @@ fn displace(
         let blocker = running(status).next().or(status.open.last()).cloned();
         let record = SkipRecord::single(nominal_at, SkipReason::Overlap, blocker);
         status.created_count = status.created_count.saturating_sub(1);
-        // It stands alone: executions were created between it and its neighbours.
+        // Do not merge this skip with neighbouring skips, because executions were created in between.
         status.last_skip = None;
         skips::record(context, schedule, status, &record)?;
         status.last_skip = None;
@@ -135,7 +136,7 @@ fn displace(
     finishing::announce(context, &ended)
 }
 
-/// The nominal time of an execution that the rule made and no worker ever had.
+/// Returns the execution's scheduled time if the schedule's rule created it and it was never leased.
 fn never_ran(execution: &Execution) -> Option<punctual_base::time::Timestamp> {
     let is_by_rule = matches!(execution.cause, Cause::Due | Cause::CatchUp);
     let occurrence = execution.occurrence.as_ref()?;
@@ -169,7 +170,7 @@ pub(crate) fn row(
 /// Starts the oldest buffered execution if nothing else of its schedule is open. The caller writes the status.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn start_next(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -181,10 +182,10 @@ pub(crate) fn start_next(
     }
 }
 
-/// Starts every buffered execution, beside whatever is open. The caller writes the status.
+/// Starts every buffered execution, even if others are running. The caller writes the status.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn start_all(
     context: &mut Context<'_>,
     tenant: TenantNo,

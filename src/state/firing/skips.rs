@@ -1,4 +1,4 @@
-//! Skip records: nominal times that did not run, run-length compressed.
+//! Records the scheduled times that were skipped. Consecutive skips with the same cause are merged into one record.
 
 use crate::context::Context;
 use crate::history::KEEP_OTHER;
@@ -11,12 +11,12 @@ use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{LastSkip, Schedule, ScheduleStatus, SkipRecord};
 use punctual_store::{Family, keys};
 
-/// Writes a skip record to the ledger and counts it. It extends the latest one when that is its equal neighbour:
-/// same reason, blocker and lost wall time, no occurrence created between them, and the same bucket of history (so
-/// that a run that goes on for ever has a row a day and each row is kept its full time).
+/// Writes a skip to the occurrence history and counts it. It is merged into the previous record if both have the same
+/// reason, blocker, local time and history bucket, and no run came in between. So endless skips produce one row a day,
+/// and each row is kept for the full retention period.
 ///
 /// # Errors
-/// [`Fault::Invariant`] for a value over the bound.
+/// [`Fault::Invariant`] if the encoded value exceeds the size limit.
 pub(crate) fn record(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -50,7 +50,7 @@ pub(crate) fn record(
     notices::of_skip(context, schedule, status, record)
 }
 
-/// The key of a record that is first written at `now`.
+/// Returns the history key for a skip record that is first written at `now`.
 pub(crate) fn key_of(now: Timestamp, schedule: &Schedule, record: &SkipRecord) -> Vec<u8> {
     let class = RetentionClass::for_span(KEEP_OTHER);
     keys::ledger_skip(

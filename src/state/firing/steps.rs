@@ -1,4 +1,4 @@
-//! Carrying out decisions about nominal times: creating, or skipping with a reason.
+//! Applies the steps that the leader planned for a schedule. Each step creates an execution or records skipped times.
 
 use super::{overlap, skips};
 use crate::context::Context;
@@ -15,17 +15,17 @@ use punctual_model::command::schedules::{STEPS_MAX, Step};
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::schedule::{Planned, Schedule, ScheduleStatus, SkipReason, SkipRecord};
 
-/// What a list of steps came to.
+/// The result of applying a schedule's planned steps.
 #[derive(Debug, Default)]
 pub(crate) struct Decided {
     /// Executions created, oldest first.
     pub(crate) created: Vec<ExecutionId>,
-    /// Nominal times skipped.
+    /// Number of scheduled times skipped.
     pub(crate) skipped: u64,
 }
 
-/// Whether the occurrences to create are later than `after`, not later than `upto`, and in order without repeats:
-/// what keeps an occurrence from being created twice. At most [`STEPS_MAX`] steps.
+/// Whether the occurrences to create are strictly increasing and within `(after, upto]`, and there are at most
+/// [`STEPS_MAX`] steps. This prevents creating an occurrence twice.
 pub(crate) fn lie_between(after: Timestamp, steps: &[Step], upto: Timestamp) -> bool {
     let mut last = after;
     let ordered = steps.iter().all(|step| match step {
@@ -39,11 +39,11 @@ pub(crate) fn lie_between(after: Timestamp, steps: &[Step], upto: Timestamp) -> 
     ordered && last <= upto.max(after) && steps.len() <= STEPS_MAX
 }
 
-/// Carries out `steps` in order, changing `status` (open, counts, skips); the caller writes it. Occurrences beyond
-/// `max_occurrences` do not belong to the schedule: the rest is passed over.
+/// Applies `steps` in order and updates `status`, which the caller writes. Steps beyond the schedule's
+/// `max_occurrences` are ignored.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn decide(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -102,22 +102,22 @@ fn create(
     Ok(started.map_err(|(reason, blocker)| SkipRecord::single(at, reason, blocker)))
 }
 
-/// A run of a schedule that its rule calls for.
+/// The parameters for starting a run of a schedule.
 pub(crate) struct NewRun {
-    /// `None` in a chain that was triggered manually.
+    /// The scheduled time, or `None` in a manually triggered chain.
     pub(crate) nominal_at: Option<Timestamp>,
     pub(crate) cause: Cause,
     pub(crate) due_at: Timestamp,
     pub(crate) links: Option<Box<Links>>,
 }
 
-/// Why a run was not created, and the open execution in its way.
+/// The reason why a run was not created, and the open execution that blocked it, if any.
 type NotStarted = (SkipReason, Option<ExecutionId>);
 
 /// Creates a run under the schedule's overlap policy. The caller writes the status, and records a skip.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn start(
     context: &mut Context<'_>,
     schedule: &Schedule,

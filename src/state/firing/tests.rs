@@ -1,4 +1,4 @@
-//! Occurrences: one entry each, overlap, quotas, skips, completion, firing by hand (semantics, section 3).
+//! Tests firing schedules: atomicity, overlap, quotas, skips, completion and manual triggers.
 
 use super::*;
 use crate::testkit::{
@@ -15,7 +15,7 @@ use punctual_model::policy::Overlap;
 use punctual_model::queue::QueueSpec;
 use punctual_model::schedule::{Planned, SkipReason};
 
-/// A world at minute 1 with schedule `s`, due then.
+/// Creates the schedule `s`, and advances to minute 1, when it is due.
 fn due(overlap: Overlap) -> World {
     let mut world = World::new();
     let mut put = a_put("s");
@@ -481,7 +481,7 @@ fn a_crashed_run_blocks_its_schedule_only_until_its_lease_is_over() {
     );
 }
 
-/// Case forced-run-blocks-next-tick: a forced run is seen by later occurrences, and leaves nothing behind.
+/// Case forced-run-blocks-next-tick: a manual run blocks later occurrences, but only until it ends.
 #[test]
 fn a_cancelled_forced_run_lets_the_next_occurrence_start() {
     let mut world = due(Overlap::Skip);
@@ -501,7 +501,8 @@ fn a_cancelled_forced_run_lets_the_next_occurrence_start() {
     assert_eq!(world.status("s").open, made, "only the new one is open");
 }
 
-/// Case queue-cap-counts-all-keys: occurrences over the cap are skips, retries of admitted work are not refused.
+/// Case queue-cap-counts-all-keys: occurrences over the queue's limit are skipped, but retries of existing jobs are not
+/// rejected.
 #[test]
 fn a_retry_is_not_refused_by_the_cap_that_skips_an_occurrence() {
     let mut world = due(Overlap::Allow);

@@ -1,4 +1,4 @@
-//! Gates and grants say the same, whatever is paused, full or slowed.
+//! Tests that grants agree with the grant conditions under random pauses, limits and throttles.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
 use punctual_model::throttle::ThrottleSpec;
 
-/// The leader asks about a queue, a tenant and an item in turn; apply asks about everything. Neither may know a gate that the
-/// other does not.
+/// The leader checks the queue, tenant and job conditions in turn, and the state machine checks `ALL`. Both must cover
+/// the same conditions.
 #[test]
 fn every_gate_is_asked_by_leader_and_apply_alike() {
     let groups = [Gate::OF_QUEUE, Gate::OF_TENANT, Gate::OF_ITEM].concat();
@@ -52,7 +52,7 @@ impl Dice {
     }
 }
 
-/// Changes something that may hold work back, or lets it go.
+/// Sets or removes a random pause, limit, throttle or circuit breaker.
 fn stir(world: &mut World, dice: &mut Dice) {
     let until = dice.one_in(2).then(|| world.now.plus(Millis::secs(2)));
     let pause = dice.one_in(4).then(|| a_pause(until));

@@ -1,4 +1,4 @@
-//! Grants: one lease, growing tokens, limits at every level, the write budget.
+//! Tests grants: one lease per execution, increasing fencing tokens, all limits, and the number of rows written.
 
 use super::*;
 use crate::testkit::*;
@@ -54,7 +54,7 @@ fn a_leased_execution_is_not_granted_again() {
     let id = world.plain();
     world.grant("w1", &id);
     assert_eq!(why(&mut world, &id), Some(GrantRefusal::NotReady));
-    // Nor twice by one entry.
+    // A single log entry cannot grant the same execution twice either.
     let other = world.plain();
     let results = world.grant_all("w2", &[&other, &other]);
     assert!(matches!(results[0], GrantResult::Granted(_)));
@@ -67,8 +67,8 @@ fn a_leased_execution_is_not_granted_again() {
     ));
 }
 
-/// Callers choose ids, so two tenants may choose the same one. Workers' words name no tenant: a shared token would let a
-/// word about one end the lease of the other.
+/// Two tenants may choose the same execution id, and workers' reports do not name the tenant. With the same fencing
+/// token, a report for one execution could end the other's lease.
 #[test]
 fn one_entry_never_grants_two_executions_of_one_id() {
     let mut world = World::new();
@@ -87,7 +87,7 @@ fn one_entry_never_grants_two_executions_of_one_id() {
         });
     }
     let grant = |items: &[GrantItem]| grant_command("w1", None, items.to_vec());
-    // Also when the first one's lease ends in the same entry.
+    // The second grant is rejected even if the first lease ends in the same entry.
     let commands = [
         grant(&items[..1]),
         cancel_command(&id, CancelMode::Now),
@@ -102,7 +102,7 @@ fn one_entry_never_grants_two_executions_of_one_id() {
     let envelopes = commands.map(|command| by_anyone(command, None)).to_vec();
     let outcomes = world.apply(envelopes);
     assert!(refused(&outcomes[2]), "{outcomes:?}");
-    // The next entry has another token.
+    // The next entry has a different fencing token, so the grant succeeds.
     let outcome = world.one(grant(&items[1..]));
     assert!(!refused(&outcome), "{outcome:?}");
 }
@@ -286,11 +286,11 @@ fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
     put_key(&mut world, Some(1), None);
     let (a, b, c) = (keyed(&mut world), keyed(&mut world), keyed(&mut world));
     let lease = world.grant("w1", &a).lease;
-    // Both were offered while the key had room.
+    // `b` and `c` entered the ready queue while the key still had a free slot.
     assert_eq!(why(&mut world, &b), Some(GrantRefusal::KeyFull));
     assert_eq!(why(&mut world, &c), Some(GrantRefusal::KeyFull));
     assert!(world.must_open(&b).parked && world.must_open(&c).parked);
-    // One that comes while it is full is parked at once.
+    // An execution submitted while the key is full is parked immediately.
     let d = keyed(&mut world);
     assert!(world.must_open(&d).parked);
     world.report("w1", &lease, complete());
@@ -298,11 +298,11 @@ fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
     assert!(world.must_open(&c).parked);
     let lease = world.grant("w1", &b).lease;
     assert_eq!(world.state.key_leased.get(&(TENANT, "k".into())), Some(&1));
-    // A blocked execution is no failure: its first lease is its first attempt.
+    // Being blocked uses up no attempt, so the first lease is attempt 1.
     assert_eq!(lease.attempt, 1);
 }
 
-/// The first of the key may stand in a queue without workers.
+/// Strict order could stall the key, because its first execution may be in a queue without workers.
 #[test]
 fn a_parked_execution_takes_a_free_slot_out_of_turn_from_level_2_on() {
     for level in [1, 2] {
@@ -380,7 +380,7 @@ fn a_grant_that_one_rate_refuses_spends_nothing_of_the_others() {
         },
     );
     let (a, b) = (keyed(&mut world), keyed(&mut world));
-    // The queue's token goes to a plain one, so that the key's is refused with the queue's.
+    // Use up the queue's rate with a job that has no key, so that the queue's limit rejects the keyed job.
     let plain = world.plain();
     assert_eq!(why(&mut world, &plain), None);
     assert!(why(&mut world, &a).is_some());

@@ -1,4 +1,5 @@
-//! The label index through an execution's life, and while it is built and dropped. `World` verifies the index after every entry.
+//! Tests the label index over an execution's life, and while it is built and dropped. The fixture verifies the index
+//! after every entry.
 
 use super::*;
 use crate::testkit::{World, submission};
@@ -21,7 +22,7 @@ fn put(world: &mut World, names: &[&str]) -> Outcome {
     world.one(put.into())
 }
 
-/// Takes a step, and returns whether the pass goes on.
+/// Runs one indexing step, and returns whether more steps are needed.
 fn step(world: &mut World) -> bool {
     let tenant = TenantNo::DEFAULT;
     world.one(AdvanceLabelIndex { tenant }.into());
@@ -94,7 +95,7 @@ fn a_pass_covers_executions_that_end_while_it_runs() {
     put(&mut world, &["customer"]);
     assert!(step(&mut world));
     assert_eq!(entry_counts(&world), (STEP_ROWS, 0));
-    // One that the pass has visited, and one that it has not.
+    // Cancel one execution that the pass has already indexed, and one that it has not.
     cancel(&mut world, &[open[0].clone(), open[129].clone()]);
     while step(&mut world) {}
     assert_eq!(entry_counts(&world), (128, 142));

@@ -1,4 +1,4 @@
-//! The rate algorithm as a table. Whole grants are tested in `state::grants`.
+//! Tests the rate limiting algorithm. Complete grants are tested in `crate::grants`.
 
 use super::*;
 
@@ -8,7 +8,7 @@ const fn rate(count: u32, per: Millis, burst: u32) -> RateLimit {
     RateLimit { count, per, burst }
 }
 
-/// How many of `asked` are admitted at NOW + each offset.
+/// Requests `asked` grants at each offset from `NOW`, and returns how many were allowed each time.
 fn admitted(rate: RateLimit, offsets_ms: &[u64], asked: u32) -> Vec<u32> {
     let mut tat_ns = 0;
     let mut at = |offset: u64| {
@@ -29,30 +29,30 @@ fn admitted(rate: RateLimit, offsets_ms: &[u64], asked: u32) -> Vec<u32> {
 fn a_rate_admits_as_the_table_says() {
     let second = Millis::secs(1);
     let cases: &[(RateLimit, &[u64], &[u32])] = &[
-        // One at an instant, then one an interval.
+        // One grant immediately, then one per interval.
         (
             rate(10, second, 1),
             &[0, 99, 100, 150, 200],
             &[1, 0, 1, 0, 1],
         ),
-        // A burst, then the pace; a rest fills it again, never over the burst.
+        // A burst, then the steady rate. Idle time refills the limit, but only up to the burst size.
         (rate(10, second, 3), &[0, 100, 150, 10_000], &[3, 1, 0, 3]),
         (
             rate(1, Millis::hours(1), 1),
             &[0, 3_599_999, 3_600_000],
             &[1, 0, 1],
         ),
-        // An interval below a millisecond: a log time admits what came due since the last one.
+        // With an interval below a millisecond, each log time allows the grants accrued since the previous one.
         (rate(5_000, second, 5), &[0, 1, 2], &[5, 5, 5]),
         (rate(5_000, second, 1), &[0, 1, 2, 500], &[1, 5, 5, 1]),
-        // Late entries lose nothing of the rate, unless they are later than a tenth of a second.
+        // Late entries do not lower the rate, unless they are more than 100 ms late.
         (
             rate(10, second, 1),
             &[0, 180, 200, 290, 300],
             &[1, 1, 1, 0, 1],
         ),
         (rate(10, second, 1), &[0, 201, 300, 301], &[1, 1, 0, 1]),
-        // An interval that is no whole number of nanoseconds is rounded up.
+        // An interval that is not a whole number of nanoseconds is rounded up.
         (
             rate(3, second, 1),
             &[0, 333, 334, 666, 667],
@@ -117,7 +117,8 @@ fn absurd_limits_neither_panic_nor_admit_without_end() {
             for tat_ns in [0, u64::MAX / 2, u64::MAX] {
                 let case = format!("{rate:?} at {at:?} after {tat_ns}");
                 match take(&rate, tat_ns, at) {
-                    // Each grant moves the arrival time on, so grants at one instant run out. The end of time cannot move.
+                    // Each grant advances the arrival time, unless it has saturated, so the grants at one instant are
+                    // limited.
                     Ok(next) => assert!(next > tat_ns || next == u64::MAX, "{case}"),
                     Err(until) => assert!(until > at, "{case}"),
                 }

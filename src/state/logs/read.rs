@@ -1,7 +1,7 @@
-//! Reads logs, and compresses their chunks. Nothing here runs in apply.
+//! Reads job logs, and compresses and decompresses their chunks. None of this runs in the state machine.
 //!
-//! Callers: `api`, and the senders of notifications. Chunks may be read from a later state than their [`Span`]: a log does not
-//! change below its end, except that trimmed chunks become gaps.
+//! Chunks may be read from a later state than their [`LeaseLog`], because existing log bytes never change, except that
+//! trimmed chunks become gaps.
 
 use std::ops::ControlFlow;
 
@@ -13,10 +13,10 @@ use punctual_base::width::{to_u64, to_usize};
 use punctual_model::log::{CHUNK_BYTES_MAX, LogChunk};
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// How much of a log [`last_lines`] reads.
+/// Number of bytes that [`last_lines`] reads from the end of a log.
 const TAIL_BYTES: u64 = 16 * 1024;
 
-/// The log of one lease. A released lease uses no attempt, so an attempt can have several.
+/// Identifies the log written under one lease. Releasing a lease uses no attempt, so one attempt can have several logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     pub tenant: TenantNo,
@@ -33,21 +33,21 @@ pub struct Span {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segment {
     pub offset: u64,
-    /// Bytes that are missing directly before it.
+    /// Number of bytes missing immediately before this segment.
     pub dropped: u64,
-    /// Empty only after a gap at the end of the log.
+    /// The segment's content. It is empty only if the log ends with a gap.
     pub bytes: Vec<u8>,
 }
 
 impl Segment {
-    /// Position after its last byte.
+    /// The log offset just after the segment's last byte.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.offset.saturating_add(to_u64(self.bytes.len()))
     }
 }
 
-/// The chunk for at most [`CHUNK_BYTES_MAX`] `bytes` at `offset`.
+/// Compresses up to [`CHUNK_BYTES_MAX`] bytes into a chunk that starts at `offset`.
 #[must_use]
 pub fn compress(offset: u64, bytes: &[u8]) -> LogChunk {
     LogChunk {

@@ -1,4 +1,4 @@
-//! Appending, trimming, reading and deleting logs.
+//! Tests appending to, trimming, reading and deleting job logs.
 
 use super::read::{self, Segment, compress};
 use crate::reader::Found;

@@ -1,10 +1,11 @@
-//! The alarm of a schedule that has not succeeded for too long.
+//! Implements `not_succeeded_within`: an alarm that sends a notification when a schedule has not succeeded for too
+//! long.
 //!
-//! Callers: writes of schedules, whatever ends an execution, [`crate::executions`] when its time has come. Invariants:
-//! 1. It sounds once for each time without a success that is too long, by log time, whatever keeps the schedule from running:
-//!    also a pause, also a rule that does not fire.
-//! 2. A success moves `since` only, in the status row that is written anyway. The entry in the due index stays, and when its time
-//!    comes the alarm is set anew or sounds. So a schedule that succeeds costs one look in each `within`.
+//! Invariants:
+//! 1. The alarm fires once for each overlong period without a success, measured in log time. It also fires if the
+//!    schedule is paused or its rule has no occurrences.
+//! 2. A success only updates `since` in the status row, which is written anyway. When the timer is due, it either fires
+//!    the alarm or is set again. So a healthy schedule costs one check per `within`.
 
 use crate::context::Context;
 use crate::notices::{News, of_schedule};
@@ -15,7 +16,7 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::notice::{Alarm, NoticeEvent};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 
-/// Gives a schedule that was written the alarm that it asks for. The caller writes the status.
+/// Sets, updates or removes a schedule's alarm to match its definition. The caller writes the status.
 pub(crate) fn define(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let notify = schedule.spec.template.notify.as_ref();
     let within = notify.and_then(|notify| notify.not_succeeded_within);
@@ -39,7 +40,7 @@ pub(crate) fn define(context: &mut Context<'_>, schedule: &Schedule, status: &mu
     });
 }
 
-/// A success, or a person who lets the schedule go on: the time begins anew. The caller writes the status.
+/// Restarts the alarm period after a success or a resume. The caller writes the status.
 pub(crate) fn restart(
     context: &mut Context<'_>,
     (tenant, id): (TenantNo, &ScheduleId),
@@ -55,7 +56,7 @@ pub(crate) fn restart(
     }
 }
 
-/// Takes the alarm of a schedule away. The caller writes the status, or deletes it.
+/// Removes a schedule's alarm. The caller writes or deletes the status.
 pub(crate) fn remove(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -68,10 +69,10 @@ pub(crate) fn remove(
     }
 }
 
-/// Carries out an entry of the due index whose time has come. Answers whether the schedule still had it.
+/// Handles a due alarm timer by firing the alarm or setting the timer again. Returns `false` if the entry is outdated.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn look(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let Ok(id) = ScheduleId::new(&entry.id) else {
         return Ok(false);
@@ -88,7 +89,7 @@ pub(crate) fn look(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     remove(context, entry.tenant, &id, &mut status);
     let at = alarm.since.plus(alarm.within);
     if matches!(status.state, ScheduleState::Completed { .. }) {
-        // Nothing is expected of it any more; an edit that brings it back sets the alarm again.
+        // A completed schedule needs no alarm. An edit that reactivates the schedule sets the alarm again.
     } else if at > context.now {
         alarm.due_key = Some(context.arm(entry.tenant, DueKind::Alarm, id.as_str(), at));
         status.alarm = Some(alarm);

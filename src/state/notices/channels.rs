@@ -1,8 +1,8 @@
-//! Notifications to channels, which a job, its queue or its tenant names.
+//! Sends notifications to the channels configured on a job, its queue or its tenant.
 //!
-//! Callers: `state::notices`. Invariants:
-//! 1. A channel gets at most one notification about an occasion, even if several settings name it.
-//! 2. A job reaches only the channels of its own tenant.
+//! Invariants:
+//! 1. A channel gets at most one notification per trigger, even if several settings name the channel.
+//! 2. A job only notifies channels of its own tenant.
 //! 3. Notifications inherit no settings, so a failed delivery causes no further notification.
 
 use super::event::{Occasion, Subject};
@@ -45,10 +45,10 @@ pub(super) fn settings<'a>(
     [own, of_queue, of_tenant].into_iter().flatten()
 }
 
-/// Notifies every channel that wants to know about the occasion.
+/// Notifies every channel that subscribes to one of the trigger's events.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn publish(
     context: &mut Context<'_>,
     occasion: &Occasion<'_>,
@@ -94,7 +94,8 @@ pub(super) fn publish(
     Ok(())
 }
 
-/// Forgets one source if the channel is full: the least recently notified, and one without a problem if possible.
+/// If the channel tracks its maximum number of sources, drops the least recently notified, preferring those without an
+/// open problem.
 fn make_room(channel: &mut Channel, source: &str) {
     if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
         return;
@@ -108,10 +109,10 @@ fn make_room(channel: &mut Channel, source: &str) {
     }
 }
 
-/// The job that delivers `event` to a channel.
+/// Builds the job that delivers `event` to a channel.
 ///
 /// # Errors
-/// None, unless [`KIND`] is not a valid kind.
+/// [`Fault::Invariant`] if [`KIND`] is not a valid job kind.
 pub(crate) fn template(
     notify: &Notify,
     (channel, source): (&ChannelId, &str),

@@ -1,6 +1,5 @@
-//! What a notice says: facts for programs, and a sentence for people.
-//!
-//! Callers: `state::notices`, and the reference model. Pure: the same on every node.
+//! Builds a notification's JSON payload, with structured fields for programs and a sentence for people. The result is
+//! the same on every node.
 
 use std::borrow::Cow;
 
@@ -14,16 +13,16 @@ use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, Final
 use punctual_model::notice::{NoticeEvent, Notify};
 use punctual_model::schedule::{Schedule, SkipRecord};
 
-/// Characters of an error that a notice repeats.
+/// Maximum number of characters of an error message in a notification.
 const ERROR_MAX: usize = 300;
 
-/// Whom a notice is about.
+/// The object that a notification is about.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject<'a> {
-    /// An execution, of a schedule or not.
+    /// An execution, whether scheduled or submitted directly.
     Execution(&'a Execution),
     Schedule(&'a Schedule),
-    /// A brake, with the tenant that gets its notices.
+    /// A circuit breaker, with the tenant that receives its notifications.
     Brake(TenantNo, &'a BrakeScope),
 }
 
@@ -46,7 +45,8 @@ impl Subject<'_> {
         }
     }
 
-    /// The name under which a channel remembers it. One-off jobs of one kind share a name.
+    /// The name under which a channel tracks notifications about this subject. One-off jobs of the same kind share a
+    /// name.
     pub(crate) fn source(self) -> String {
         match (self, self.schedule()) {
             (Self::Brake(_, scope), _) => format!("brake/{scope}"),
@@ -56,15 +56,15 @@ impl Subject<'_> {
     }
 }
 
-/// Something that may cause notifications.
+/// A change in an execution, schedule or circuit breaker that may cause notifications.
 pub(super) struct Occasion<'a> {
     pub(super) subject: Subject<'a>,
     pub(super) news: News<'a>,
-    /// The events that describe it, most specific first.
+    /// The notification events that match this change, most specific first.
     pub(super) events: &'a [NoticeEvent],
 }
 
-/// What happened.
+/// The details of the change that a notification reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum News<'a> {
     /// An execution ended.
@@ -73,37 +73,37 @@ pub(crate) enum News<'a> {
     RunningLong {
         execution: &'a Execution,
         attempt: u32,
-        /// The shortest and longest `running_longer_than` that it has passed since it was last looked at.
+        /// The range of `running_longer_than` thresholds that the attempt has crossed since the last check.
         passed: (Millis, Millis),
     },
-    /// Nominal times did not run.
+    /// Scheduled times were skipped.
     Skipped(&'a SkipRecord),
     /// A schedule has paused itself.
     Paused {
-        /// Dead letters in a row.
+        /// Number of consecutive dead letters.
         failures: u32,
     },
     /// A schedule has not succeeded for too long.
     NotSucceeded {
-        /// For how long.
+        /// The configured `not_succeeded_within`.
         within: Millis,
-        /// Since when.
+        /// The start of the period without a success.
         since: Timestamp,
-        /// It does not run because it is paused.
+        /// Whether the schedule is paused.
         is_paused: bool,
     },
-    /// A brake has engaged.
+    /// A circuit breaker has engaged.
     Engaged {
-        /// Attempts that failed.
+        /// Number of failed attempts in the breaker's window.
         failed: u32,
-        /// Among so many.
+        /// Number of attempts in the breaker's window.
         of: u32,
     },
-    /// A brake has opened all the way.
+    /// A circuit breaker has fully recovered and no longer limits jobs.
     Released,
 }
 
-/// The event, as programs read it. A field that says nothing is left out.
+/// The JSON form of a notification's event. Fields that do not apply are omitted.
 #[derive(Debug, Default, Serialize)]
 struct Event<'a> {
     event: &'a str,
@@ -174,11 +174,11 @@ pub(crate) fn payload(
             .replace('<', "&lt;")
             .replace('>', "&gt;");
     }
-    // Texts and numbers always encode.
+    // Encoding strings and numbers cannot fail.
     serde_json::to_vec(&told).unwrap_or_default()
 }
 
-/// Fills in the facts, and answers the end of the sentence that the name begins.
+/// Fills in the event's fields, and returns the rest of a sentence that starts with the subject's name.
 fn happened<'a>(told: &mut Event<'a>, news: &News<'a>, notify: &Notify) -> String {
     match news {
         News::RunningLong {
@@ -270,7 +270,7 @@ struct Reported<'a> {
     message: Option<Cow<'a, str>>,
 }
 
-/// What went wrong last: the first line of the worker's words, or how the attempt ended.
+/// Describes an execution's last error: the first line of the worker's message, or else the attempt's outcome.
 fn error(done: &FinalExecution) -> String {
     let Some(last) = done.execution.attempts.last() else {
         return done.reason.as_str().to_owned();
@@ -290,7 +290,7 @@ pub(crate) fn attempt_error(outcome: AttemptOutcome, error: &[u8]) -> String {
     first.chars().take(ERROR_MAX).collect()
 }
 
-/// An instant as people write it, without milliseconds if they are zero.
+/// Formats a timestamp for people, omitting zero milliseconds.
 fn readable(at: Timestamp) -> String {
     at.to_string().replace(".000Z", "Z")
 }

@@ -1,7 +1,7 @@
-//! The event `running_longer_than`: an attempt that is still running after a set time.
+//! Sends the `running_longer_than` notification for an attempt that is still running after a set time. A grant sets
+//! [`Lease::overdue_at`], and the leader watches that time as it watches the lease's deadline.
 //!
-//! Callers: `grants` sets [`Lease::overdue_at`]; the leader watches it like the end of the lease, and `expiry` calls [`look`].
-//! Invariant: each setting that applies to the job is notified at most once for each attempt.
+//! Invariant: each setting that applies to the job causes at most one notification per attempt.
 
 use super::channels::settings;
 use super::event::{News, Occasion, Subject};
@@ -27,7 +27,7 @@ pub(crate) fn next_limit(state: &Resident, row: &Execution, elapsed: Millis) -> 
 /// Sends the notifications of a live lease that has become overdue.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn look(context: &mut Context<'_>, key: &LeaseKey) -> Result<(), Fault> {
     let Some(lease) = context.state.leases.get(key) else {
         return Ok(());

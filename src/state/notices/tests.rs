@@ -1,4 +1,4 @@
-//! When there is a notice, what it says, and when there is none.
+//! Tests when notifications are sent or suppressed, and their content.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ fn notify(on: &[NoticeEvent], within: Option<Millis>) -> Notify {
     }
 }
 
-/// A schedule `s` whose first failure is final.
+/// Creates a schedule `s` with these notification settings and no retries.
 fn watched(world: &mut World, notify: Notify) {
     let mut put = a_put("s");
     put.spec.template.retry.max_attempts = 1;
@@ -39,7 +39,7 @@ fn watched(world: &mut World, notify: Notify) {
     world.put_seen(put);
 }
 
-/// Open notices, oldest first, each as its event.
+/// Returns the event of each open notification, oldest first.
 fn told(world: &World) -> Vec<Value> {
     let rows = world.rows(Family::Live, &[keys::EXECUTION]).into_values();
     let rows = rows.map(|bytes| punctual_store::value::decode::<Execution>(&bytes).unwrap());
@@ -52,7 +52,7 @@ fn told(world: &World) -> Vec<Value> {
     notices.map(read).collect()
 }
 
-/// Fires the `n`-th minute and lets its worker say `action`.
+/// Fires the occurrence of minute `n`, leases it, and reports `action`.
 fn run(world: &mut World, n: u64, action: ReportAction) -> ExecutionId {
     world.now = world.now.max(minute(n));
     let made = world.fired(
@@ -101,7 +101,7 @@ fn a_dead_letter_is_told_in_words_that_read_well() {
         "reason": FinalReason::AttemptsExhausted.as_str(), "error": "500 Internal Server Error", "left_out": 0,
     });
     assert_eq!(told(&world), [expected]);
-    // A success is not asked for, and a notice has none of its own.
+    // No further notification: successes are not subscribed to, and notifications trigger none themselves.
     run(&mut world, 2, complete());
     assert_eq!(told(&world).len(), 1);
 }
@@ -241,7 +241,7 @@ fn within(minutes: u64) -> Notify {
     notify(&[NoticeEvent::NotSucceeded], Some(Millis::minutes(minutes)))
 }
 
-/// Lets time come to the `n`-th minute and processes what is due. Answers how many notices there are.
+/// Advances to minute `n` and processes due entries. Returns the number of open notifications.
 fn at(world: &mut World, n: u64) -> usize {
     world.now = minute(n);
     world.process_due();

@@ -1,4 +1,4 @@
-//! Operations, step by step.
+//! Tests bulk operations and their steps.
 
 use super::*;
 use crate::testkit::{
@@ -69,7 +69,7 @@ fn steer(world: &mut World, operation: OperationId, to: Steer) -> Outcome {
     world.one(SteerOperation { operation, to }.into())
 }
 
-/// An execution that has failed for good.
+/// Creates a dead letter.
 fn dead(world: &mut World) -> ExecutionId {
     let mut wanted = submission(world.now);
     wanted.template.retry.max_attempts = 1;
@@ -175,7 +175,7 @@ fn what_cannot_be_yet_is_tried_again_and_what_never_can_is_counted() {
         Some(Refusal::QuotaExceeded { .. })
     ));
     assert_eq!(held.state, OperationState::Running);
-    // As long as nothing changes, nothing is written.
+    // A step that is still blocked for the same reason writes nothing.
     step(&mut world, id, vec![replay(&letters[1])], true);
     assert_eq!(row(&world, id), held);
     world.cancel(&open, CancelMode::Now);
@@ -348,7 +348,7 @@ fn a_backfill_stands_beside_what_ran_and_keeps_to_the_overlap_policy() {
     let status = world.status("s");
     assert_eq!((status.succeeded, status.created_count), (3, 1));
     assert_eq!(status.cursor, minute(1), "the rule goes on where it was");
-    // Both runs of the minute are in the ledger.
+    // The occurrence history has both the regular run and the backfill of that minute.
     let rows = world.rows(punctual_store::Family::History, &[]);
     let ledger = rows
         .keys()

@@ -1,4 +1,4 @@
-//! Who takes a slot of a concurrency key that comes free.
+//! Tests which parked execution gets a concurrency key's freed slot.
 
 use super::*;
 use crate::testkit::*;
@@ -31,7 +31,7 @@ fn parked(world: &World, id: &ExecutionId) -> bool {
     world.must_open(id).parked
 }
 
-/// One holder of the only slot; behind it one of queue `a`, then one of queue `b`.
+/// Leases the key's only slot, then parks one execution from queue `a` and one from queue `b`.
 fn a_line_of_two(world: &mut World) -> (punctual_model::lease::Lease, ExecutionId, ExecutionId) {
     world.put_key("k", Some(1));
     let holder = keyed(world, "default");
@@ -116,7 +116,7 @@ fn many_held_heads_are_let_by_in_bounded_steps() {
     let passed = |world: &World| held.iter().filter(|id| !parked(world, id)).count();
     assert_eq!(passed(&world), 5);
     assert!(world.effects.contains(&Effect::ReviewAdmission));
-    // The leader repeats the limits of a key with free slots and parked work.
+    // Promote again, as the leader does for a key with free slots and parked executions.
     world.put_key("k", Some(1));
     assert_eq!(passed(&world), 20);
     world.grant("w1", &last);

@@ -1,4 +1,4 @@
-//! The usual entries read their rows in one go: apply asks the store for no single row.
+//! Tests that common commands prefetch all their rows, and make no single-row reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -39,7 +39,7 @@ impl View for Counting<'_> {
     }
 }
 
-/// Single rows that the entry reads; then it is applied for good.
+/// Counts the command's single-row reads in a trial run, then applies it to `world`.
 fn single_reads(world: &mut World, envelope: Envelope) -> usize {
     let view = Counting {
         inner: &world.store,

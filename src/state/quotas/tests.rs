@@ -1,4 +1,4 @@
-//! One tenant cannot use up a limit of the cluster.
+//! Tests that one tenant cannot use up a cluster-wide limit.
 
 use crate::apply::apply_batch;
 use crate::testkit::*;
@@ -23,8 +23,8 @@ fn world(level: u16, tenants: &[&str]) -> World {
     world
 }
 
-/// How many of `tries` commands each tenant gets accepted, one tenant after the other. It skips the invariant checks of
-/// [`World::apply`], which take seconds for so many rows.
+/// Applies the given number of commands for each tenant in turn, and returns how many were accepted. Skips the
+/// invariant checks of [`StateFixture::apply`], which take seconds with this many rows.
 fn accepted(
     mut world: World,
     tries: &[(&str, usize)],

@@ -1,4 +1,4 @@
-//! Point reads of batches, chains and hosts.
+//! Reads individual batches, the state of chained schedules, and hosts.
 
 use super::{Found, Reader};
 use crate::history::{first_row, first_rows};
@@ -14,18 +14,18 @@ use punctual_model::host::Host;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// Replays of replays that are followed to find an execution's dependencies.
+/// Maximum number of successive replays followed to find an execution's dependencies.
 const REPLAYS_FOLLOWED: usize = 10;
 
-/// How an execution ended that another one ran after.
+/// The outcome and result of a parent run or dependency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParentResult {
     /// The parent schedule, in a chain.
     pub schedule: Option<ScheduleId>,
     pub execution: ExecutionId,
-    /// `None`: it is no longer in the history.
+    /// The parent's state, or `None` if it has expired from the history.
     pub state: Option<ExecutionState>,
-    /// JSON text; empty: none.
+    /// The parent's JSON result, or empty if there is none.
     pub result: Vec<u8>,
     /// The result is left out, because it does not fit into [`PARENT_RESULTS_BYTES`].
     pub truncated: bool,
@@ -36,7 +36,6 @@ pub struct ParentResult {
     reason = "all fail alike: the store cannot be read"
 )]
 impl Reader<'_> {
-    /// A batch.
     pub fn batch(&self, tenant: TenantNo, id: &BatchId) -> Result<Option<JobBatch>, Fault> {
         batches::find(self.store, tenant, id)
     }
@@ -61,7 +60,8 @@ impl Reader<'_> {
         Ok(row.map(|row| row.items).unwrap_or_default())
     }
 
-    /// What a schedule knows of its parents in one run, while it waits for them or for a replay.
+    /// Reads the states of a chained schedule's parents for one run. The row exists while the run waits for them or for
+    /// a replay.
     pub fn join(
         &self,
         tenant: TenantNo,
@@ -130,7 +130,7 @@ impl Reader<'_> {
         Ok(results)
     }
 
-    /// The `after` that an execution was submitted with, or the one that it replays.
+    /// Returns the dependencies that an execution was submitted with. For a replay, returns those of the original.
     fn dependencies(&self, execution: &Execution) -> Result<Vec<ExecutionId>, Fault> {
         let after = |row: &Execution| {
             let awaited = row
@@ -151,7 +151,7 @@ impl Reader<'_> {
         Ok(found.unwrap_or_default())
     }
 
-    /// With `follows_replays`, the latest replay stands in for an execution that did not succeed.
+    /// Reads an execution's result. With `follows_replays`, an unsuccessful execution is replaced by its latest replay.
     fn result_of(
         &self,
         tenant: TenantNo,

@@ -1,11 +1,10 @@
-//! Pages of lists, over one image of the store.
+//! Lists schedules, executions and history from one snapshot of the store, with filters and keyset pagination.
 //!
-//! Purpose: keyset pages with filters that cost a bounded number of rows. Callers: `api`.
 //! Invariants:
-//! 1. One call examines at most [`EXAMINED_MAX`] rows; a page may be short, even empty, and still say where it goes on.
-//!    It also ends at a number of bytes, because one row may be a hundred thousand times as long as another.
-//! 2. Everything in one page belongs to one applied entry.
-//! 3. History is merged over its buckets by the end of the key (id or nominal time), newest first.
+//! 1. One call examines at most [`EXAMINED_MAX`] rows, so a page may be short or empty and still have a next position.
+//!    Pages also have a byte limit, because row sizes vary by a factor of 100,000.
+//! 2. All items in a page reflect the same applied entry.
+//! 3. History buckets are merged by key suffix (id or scheduled time), newest first.
 
 mod audit;
 mod batches;
@@ -48,12 +47,12 @@ use punctual_store::{Direction, Family, View, keys};
 
 /// Rows fetched at a time while filtering.
 const CHUNK: usize = 256;
-/// And their bytes, about.
+/// Approximate maximum number of bytes fetched at a time while filtering.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Rows fetched at a time by name.
+/// Number of executions fetched at a time by id.
 const NAMED_CHUNK: usize = 32;
 
-/// One image of the store with what is needed to read it.
+/// Reads paginated lists from one snapshot of the store.
 #[derive(Clone)]
 pub struct Listing {
     view: Arc<dyn View>,
@@ -62,16 +61,16 @@ pub struct Listing {
     token: u64,
 }
 
-/// A raw row: end of its key, value.
+/// An undecoded row: its key suffix and value.
 type Row = (Vec<u8>, Vec<u8>);
-/// Rows by the ends of their keys, with what was kept of them.
+/// Key suffixes, each with data extracted from its row's value.
 type Rows<V> = Vec<(Vec<u8>, V)>;
 
 impl Listing {
-    /// The present image of `replica`.
+    /// Takes a snapshot of `replica`'s current state.
     #[must_use]
     pub fn of(replica: &Replica) -> Self {
-        // Apply writes under the write lock, so memory and snapshot are of one entry.
+        // Entries are applied under the write lock, so the in-memory state and the snapshot match.
         let resident = replica.resident();
         Self {
             view: replica.store().snapshot(),
@@ -81,22 +80,23 @@ impl Listing {
         }
     }
 
-    /// Replicated time of the image.
+    /// Log time of the snapshot.
     #[must_use]
     pub const fn now(&self) -> Timestamp {
         self.now
     }
 
-    /// Token of its last entry.
+    /// Log index of the last entry in the snapshot.
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
     }
 
-    /// Schedules of a tenant whose names begin with `beginning`, by name. `after` is the rest of a name.
+    /// Lists a tenant's schedules whose names start with `beginning`, in name order. The position `after` is a name
+    /// without that prefix.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn schedules(
         &self,
         (tenant, beginning): (TenantNo, &str),
@@ -126,11 +126,11 @@ impl Listing {
         })
     }
 
-    /// Definitions of a schedule before `before`, newest first, the present one at the head; `None`: there is no such
-    /// schedule.
+    /// Lists a schedule's current and earlier definitions, newest first, from position `before`. Returns `None` if the
+    /// schedule does not exist.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn generations(
         &self,
         tenant: TenantNo,
@@ -163,10 +163,10 @@ impl Listing {
         page.map(Some)
     }
 
-    /// Open executions of a tenant before `before`, by id, newest first.
+    /// Lists a tenant's open executions in descending id order, from position `before`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn open_executions(
         &self,
         tenant: TenantNo,
@@ -199,13 +199,13 @@ impl Listing {
         })
     }
 
-    /// Open executions of every schedule that has or had this name before `before`, by id, newest first.
+    /// Lists the open executions of every schedule that has or had this name, newest first, from position `before`.
     ///
-    /// The present schedule knows its own, at most a thousand. Those of deleted ones are known to nobody: they are looked
-    /// for among the tenant's, from the place where ids are older than the present schedule.
+    /// The current schedule's status lists its own executions, at most a thousand. Those of deleted schedules have no
+    /// such list, so they are found by scanning the tenant's executions that are older than the current schedule.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn open_executions_of(
         &self,
         tenant: TenantNo,
@@ -218,8 +218,8 @@ impl Listing {
             self.row(Family::Live, &keys::schedule(tenant, schedule))?;
         let status: Option<ScheduleStatus> =
             self.row(Family::Live, &keys::status(tenant, schedule))?;
-        // Ids of a schedule's executions are minted, so they sort by the entry that created them. The entry that created
-        // the schedule may have created some for its predecessor too.
+        // A schedule's executions have generated ids, which sort by log index. The entry that created the schedule may
+        // also have created executions for its predecessor.
         let newest = present.map_or(self.token, |present| present.incarnation);
         let older = ExecutionId::mint(newest.saturating_add(1), 0, TenantNo(0));
         let mut ids = status.map(|s| s.open).unwrap_or_default();
@@ -247,11 +247,12 @@ impl Listing {
         })
     }
 
-    /// The ledger of a schedule before `before`, newest nominal time first. `lapsed` is what the schedule of `incarnation` will
-    /// write with its next occurrence: it stands where it will stand then, so that pages go on in any case.
+    /// Lists a schedule's occurrence history, latest scheduled time first, from position `before`. `lapsed` holds skips
+    /// that the schedule will only write with its next occurrence. They are merged in at their future keys, so page
+    /// positions stay valid.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn ledger(
         &self,
         (tenant, schedule): (TenantNo, &ScheduleId),
@@ -286,10 +287,11 @@ impl Listing {
         })
     }
 
-    /// Final executions of one schedule before `before`, newest nominal time first, found through its ledger.
+    /// Lists a schedule's finished executions through its occurrence history, latest scheduled time first, from
+    /// position `before`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn final_executions_of(
         &self,
         tenant: TenantNo,
@@ -305,7 +307,7 @@ impl Listing {
                 return Ok(None);
             };
             let key = keys::final_execution(class, bucket, tenant, &execution);
-            // Deleted ones keep their ledger row.
+            // A deleted execution keeps its row in the occurrence history.
             let Some(bytes) = self.view.get(Family::History, &key)? else {
                 return Ok(None);
             };
@@ -314,7 +316,7 @@ impl Listing {
         })
     }
 
-    /// Open executions by id, with the bytes that they take.
+    /// Reads open executions by id, each with its stored size.
     fn stored_by_id(
         &self,
         tenant: TenantNo,
@@ -335,23 +337,19 @@ impl Listing {
         Ok(out)
     }
 
-    /// A payload stored apart.
+    /// Reads a large payload that is stored outside its execution's row.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn body(&self, tenant: TenantNo, id: &ExecutionId) -> Result<Option<Vec<u8>>, Fault> {
         self.view.get(Family::Body, &keys::body(tenant, id))
     }
 
-    /// A row by key.
-    ///
-    /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     fn row<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         read(self.view.as_ref(), family, key)
     }
 
-    /// Rows of another kind with the same name, in the order of `rows`.
+    /// For each of `rows`, reads the row with the same key suffix under `prefix`, such as a schedule's status.
     fn companions(&self, prefix: &[u8], rows: &[Row]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
         let mut keys: Vec<(usize, Vec<u8>)> = rows
             .iter()
@@ -372,7 +370,7 @@ impl Listing {
     }
 }
 
-/// An open execution with its lease, from their rows.
+/// Decodes an open execution and its lease.
 fn open(execution: &[u8], lease: Option<&[u8]>) -> Result<Found, Fault> {
     let execution: Execution = value::decode(execution)?;
     let lease: Option<Lease> = lease.map(value::decode).transpose()?;

@@ -1,4 +1,4 @@
-//! What comes next, over all schedules.
+//! Finds the next occurrences across all schedules.
 
 use std::ops::ControlFlow;
 
@@ -9,16 +9,16 @@ use punctual_base::time::Timestamp;
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_store::{Direction, KeyRange, due};
 
-/// Entries read in one shard of one bucket, and buckets read in one level.
+/// Maximum number of entries read from one shard of one due index bucket.
 const ENTRIES: usize = 1_000;
 const BUCKETS: usize = 50;
 
 impl Reader<'_> {
-    /// The next occurrences from `now` on, by time: at most `max`, of the tenants that `keep` takes. Reads a bounded part of the
-    /// due index, however many schedules there are; where thousands of other entries stand in front, some may be missing.
+    /// Returns up to `max` occurrences from `now` on, in time order, for the tenants that `keep` accepts. Only a
+    /// limited part of the due index is read, so occurrences after thousands of other entries may be missed.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn upcoming(
         &self,
         now: Timestamp,
@@ -48,7 +48,7 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// The first `max` entries of a range that are wanted.
+    /// Appends the first `max` entries in `range` that `is_wanted` accepts to `found`.
     fn some_due(
         &self,
         level: Level,

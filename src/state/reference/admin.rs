@@ -1,4 +1,4 @@
-//! The cluster, tenants, queues, keys and pauses.
+//! Models the commands for the cluster, tenants, queues, concurrency keys and pauses.
 
 use super::{Answer, CLASS_HOURS, HOUR, Limits, Model, class_bucket, demand, half_days};
 use punctual_base::ids::{QueueId, Revision, TenantId};
@@ -236,7 +236,7 @@ impl Model {
             wanted.since = pause.as_ref().map_or(self.now, |pause| pause.since);
             wanted
         });
-        // A pause says anew what follows it, also one that is repeated.
+        // Every pause sets the ramp that follows it, even if the pause itself is unchanged.
         let has_new_ramp = wanted
             .as_ref()
             .is_some_and(|pause| self.set_ramp(command, pause.until));
@@ -257,7 +257,7 @@ impl Model {
         wrote(Written::Updated, self.revision())
     }
 
-    /// The leader ends only pauses whose time is over.
+    /// Whether the leader is trying to end a pause that has not expired.
     pub(super) fn is_too_early_for_the_leader(&self, pause: &PauseInfo) -> bool {
         self.caller.actor == Actor::Leader && pause.until.is_none_or(|until| until > self.now)
     }
@@ -341,7 +341,7 @@ impl Model {
         wrote(Written::Updated, self.revision())
     }
 
-    /// Whether a new queue may come into being, and the tenant may use it.
+    /// Checks that the tenant may use the queue, or that the queue may be created.
     pub(super) fn may_put_into(&self, tenant: &TenantId, queue: &QueueId) -> Result<(), Refusal> {
         let tenant = self.tenant(tenant)?;
         match self.queue(queue) {
@@ -356,7 +356,7 @@ impl Model {
         }
     }
 
-    /// Whether a pause holds now.
+    /// Whether a pause is in effect now.
     pub(super) fn holds(&self, pause: Option<&PauseInfo>) -> bool {
         let until = |pause: &PauseInfo| pause.until.unwrap_or(Timestamp::MAX);
         pause.is_some_and(|pause| until(pause) > self.now)

@@ -1,4 +1,4 @@
-//! Calendars, zone data, and new plans after they changed.
+//! Models calendars, time zone data, and replanning schedules after either changes.
 
 use super::{Answer, Model, demand};
 use punctual_base::ids::{Revision, TenantNo};
@@ -13,7 +13,8 @@ fn wrote(written: Written, revision: Revision) -> Answer {
 }
 
 impl Model {
-    /// The latest change that a rule depends on; `None`: one of its calendars is missing.
+    /// Returns the latest revision of the calendars and time zone data that a rule uses, or `None` if a calendar is
+    /// missing.
     pub(super) fn basis(&self, tenant: u32, rule: &RuleSpec) -> Option<Revision> {
         let zones = rule.time_zone.as_ref().and(self.zones.active.as_ref());
         let mut latest = zones.map(|v| v.revision).unwrap_or_default();

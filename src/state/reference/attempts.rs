@@ -1,4 +1,4 @@
-//! What follows an attempt, and what a repeated word on it is answered.
+//! Models an execution's next state after an attempt, and the response to a repeated report.
 
 use super::Model;
 use super::leases::Ending;
@@ -10,13 +10,13 @@ use punctual_model::command::outcome::{LostReason, ReportResult};
 use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalReason};
 use punctual_model::lease::Lease;
 
-/// What follows the end of a lease.
+/// The state that an execution enters after its lease ends.
 pub(super) enum Next {
     Final(ExecutionState, FinalReason),
     Again(ExecutionState, Millis),
 }
 
-/// The word for a stale call on an attempt that ended so.
+/// The response to a late report on an attempt that ended with `outcome`.
 pub(super) fn lost(outcome: AttemptOutcome) -> ReportResult {
     let reason = match outcome {
         AttemptOutcome::Succeeded => LostReason::Succeeded,
@@ -34,7 +34,7 @@ pub(super) fn lost(outcome: AttemptOutcome) -> ReportResult {
 }
 
 impl Model {
-    /// Semantics, sections 5 and 6: what follows an attempt.
+    /// Decides whether an execution finishes or is retried after an attempt.
     pub(super) fn next(&self, row: &Execution, ending: &Ending) -> Next {
         use AttemptOutcome as Did;
         let retry = &row.template.retry;
@@ -89,7 +89,7 @@ impl Model {
     }
 }
 
-/// Counts an ended lease into its execution.
+/// Updates an execution's counters for an ended lease.
 pub(super) fn settle(row: &mut Execution, lease: &Lease, outcome: AttemptOutcome) {
     use AttemptOutcome as Did;
     let began = !matches!(outcome, Did::Undelivered | Did::StartUnconfirmed);
@@ -114,7 +114,7 @@ pub(super) fn settle(row: &mut Execution, lease: &Lease, outcome: AttemptOutcome
     }
 }
 
-/// The answer to a repeated word on an attempt that is kept; `None` for one that is not.
+/// Returns the response to a repeated report, or `None` if the attempt is no longer retained.
 pub(super) fn repeat(
     row: &Execution,
     reason: Option<FinalReason>,

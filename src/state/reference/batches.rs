@@ -1,4 +1,4 @@
-//! Batches. Counters are not kept: they are counted from the members whenever a batch is stored.
+//! Models batches. Their counters are recomputed from the members after every change.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use punctual_model::execution::{Cause, Execution, ExecutionState};
 /// Members that one step visits.
 const PAGE: usize = 200;
 
-/// A batch with everything of it.
+/// A batch with its members and follow-up jobs.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) row: JobBatch,
@@ -78,7 +78,7 @@ impl Group {
 }
 
 impl Model {
-    /// The due entry of a group whose next step is at `at`. An entry that means the same time stays.
+    /// Returns the due key for a batch or join whose next step is at `at`. An equivalent old key is kept.
     pub(super) fn step_key(&self, old: Option<DueKey>, at: Option<Timestamp>) -> Option<DueKey> {
         let at = at?.max(self.now);
         let kept = old.filter(|key| key.at.max(self.now) == at);
@@ -107,7 +107,7 @@ impl Model {
 
     // ---- commands ---------------------------------------------------------------------------------------------
 
-    /// Histories are too small for the limits on batches and members.
+    /// Creates a batch. The limits on batches and members are not modelled, because generated tests never reach them.
     pub(super) fn create_batch(&mut self, command: &CreateBatch) -> Answer {
         let tenant = self.tenant(&command.tenant)?;
         let queues = command.follow_ups.iter().map(|follow_up| &follow_up.queue);
@@ -182,7 +182,7 @@ impl Model {
 
     // ---- members ----------------------------------------------------------------------------------------------
 
-    /// The links of the execution that `add` makes a member.
+    /// Checks that the batch accepts a new member, and returns the member's links.
     pub(super) fn admit_member(
         &self,
         tenant: u32,

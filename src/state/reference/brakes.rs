@@ -1,4 +1,4 @@
-//! Brakes.
+//! Models circuit breakers.
 
 use super::admin::wrote;
 use super::leases::Ending;
@@ -71,7 +71,8 @@ impl Model {
         self.brakes.values().filter(is_over).cloned().collect()
     }
 
-    /// The brakes over it as a grant would leave them, or the first that lets none through.
+    /// Returns the execution's circuit breakers as they would be after a grant, or the scope of the first that blocks
+    /// it.
     pub(super) fn pass_brakes(&self, row: &Execution) -> Result<Vec<Brake>, BrakeScope> {
         let mut all = self.brakes_over(row);
         for brake in &mut all {
@@ -83,7 +84,7 @@ impl Model {
         Ok(all)
     }
 
-    /// Answers whether the attempt is spared.
+    /// Reports an attempt's outcome to the circuit breakers. Returns whether it is a failure that uses up no attempt.
     pub(super) fn tell_brakes(
         &mut self,
         row: &Execution,

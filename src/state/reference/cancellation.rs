@@ -1,4 +1,4 @@
-//! Cancellation and deletion of executions.
+//! Models cancelling and deleting executions.
 
 use super::executions::Name;
 use super::leases::Ending;

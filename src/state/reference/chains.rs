@@ -1,4 +1,4 @@
-//! Schedules that run after other schedules. A schedule's children are found by looking at all schedules.
+//! Models schedules that run after other schedules. A schedule's children are found by scanning all schedules.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,11 +18,11 @@ use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, SkipReason
 /// How long a run waits for its parents, and how long a skipped one waits for a replay.
 const WAIT: Millis = Millis::days(30);
 
-/// Which children start to wait for a run when they hear of it.
+/// Selects the child schedules for which a parent's report creates a join.
 #[derive(Clone, Copy, PartialEq)]
 enum Opens {
     Nobody,
-    /// Those whose first parent reports.
+    /// Only children whose first parent sent the report.
     First,
     All,
 }
@@ -31,7 +31,7 @@ pub(super) fn parents(spec: &ScheduleSpec) -> &[ScheduleId] {
     spec.rule.parents().map_or(&[], |(parents, _)| parents)
 }
 
-/// Whether `news` replaces what is known of a parent.
+/// Whether the reported parent state `news` replaces the stored state `known`.
 fn replaces(news: &ParentState, known: &ParentState) -> bool {
     use ExecutionState::{Cancelled, Succeeded};
     use ParentState::{Ended, Running};
@@ -46,7 +46,7 @@ fn replaces(news: &ParentState, known: &ParentState) -> bool {
     }
 }
 
-/// Why a run whose parents have all ended or are missing does not happen.
+/// Returns the reason to skip a run whose parents have all ended or are missing, or `None` if it should run.
 fn obstacle(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
     let first = |reason, test: &dyn Fn(&ParentState) -> bool| {
         let (schedule, _) = join.parents.iter().find(|(_, state)| test(state))?;
@@ -79,7 +79,8 @@ impl Model {
             .collect()
     }
 
-    /// Rejects a definition that closes a cycle. Histories are too small for the limits on followers.
+    /// Rejects a definition that creates a cycle. Follower limits are not modelled, because generated tests never reach
+    /// them.
     pub(super) fn check_cycle(
         &self,
         tenant: u32,
@@ -99,7 +100,7 @@ impl Model {
         Ok(())
     }
 
-    // ---- what parents report ----------------------------------------------------------------------------------
+    // ---- reports from parents ----
 
     fn tell_children(
         &mut self,
@@ -227,7 +228,7 @@ impl Model {
         self.joins.insert(name.clone(), join);
     }
 
-    /// The ledger's key for a skip because of a parent, which was written at `written_at`.
+    /// The occurrence history key of a skip that a parent caused and that was written at `written_at`.
     fn parent_skip_key(planned: &Planned, written_at: Timestamp, at: Timestamp) -> Vec<u8> {
         let bucket = class_bucket(DAYS_30, written_at);
         [ledger_key(planned, DAYS_30, bucket, at), vec![6]].concat()

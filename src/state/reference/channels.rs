@@ -1,4 +1,4 @@
-//! Channels, and the notifications that go to them.
+//! Models channels and the notifications sent to them.
 
 use super::admin::wrote;
 use super::executions::New;

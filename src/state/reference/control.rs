@@ -1,5 +1,5 @@
-//! Plans and managed resources. Histories are too short for the bounds on their numbers, and their policies name names
-//! without globs.
+//! Models plans and managed resources. Generated tests never reach the limits on their numbers, and use no globs in
+//! policies.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Control {
         self.state.as_ref().map_or(0, |state| state.policy_version)
     }
 
-    /// As `STORAGE.md` lays them out.
+    /// Encodes the control plane's rows with the keys that `STORAGE.md` documents.
     pub(super) fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         fn bytes(row: &impl Stored) -> Vec<u8> {
             encode(row).expect("encodes")
@@ -142,7 +142,7 @@ impl Model {
             ControlCommand::Review(c) => self.review_plan(c),
             ControlCommand::Step(c) => self.step_plan(c),
             ControlCommand::Force(c) => self.force(&c.write.command()),
-            // Histories have no providers: `desired::steps` has the model test of these.
+            // Generated tests have no providers. `desired_state::steps` has its own model test for these commands.
             ControlCommand::ReportStep(_) | ControlCommand::RecordScan(_) => {
                 Err(Refusal::Superseded)
             }
@@ -253,7 +253,7 @@ impl Model {
         Ok(Outcome::Done)
     }
 
-    /// A plan that goes on, with what is left of its next part.
+    /// Returns a plan that can still be applied, with the remaining changes of its next part.
     pub(super) fn open_plan(
         &self,
         hash: &str,

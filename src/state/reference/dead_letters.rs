@@ -1,4 +1,4 @@
-//! Dead letter limits, and what the leader's sweep does to dead letters.
+//! Models dead letter limits and the leader's cleanup of dead letters.
 
 use super::admin::wrote;
 use super::{Answer, Model, Record, history_key};

@@ -1,5 +1,6 @@
-//! Executions that run after others. Who waits for an end is found by looking at all; histories are too short for the bounds.
-//! What a list of ends amounts to is asked of [`Awaited`], which has a table of its own in `dependencies::tests`.
+//! Models dependencies between executions. Dependents are found by scanning all executions, and generated tests never
+//! reach the limits. The shared [`Awaited`] type decides whether dependencies are met; `dependencies::tests` tests it
+//! separately.
 
 use super::Model;
 use punctual_base::ids::ExecutionId;

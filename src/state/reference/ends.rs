@@ -1,4 +1,4 @@
-//! The end of executions, and what it means for their schedules.
+//! Models finishing an execution and updating its schedule.
 
 use super::executions::Name;
 use super::firing::ledger_key_of;
@@ -20,7 +20,7 @@ use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Planned as Next, RecentOutcome, ScheduleState};
 
 impl Model {
-    /// A final execution that is still kept, with its key.
+    /// Finds a finished execution that has not expired, and returns it with its key.
     pub(super) fn find_final(&self, name: &Name) -> Option<(Vec<u8>, FinalExecution)> {
         let place = self.chosen.get(name).map(|chosen| chosen.history);
         let mut rows = self
@@ -37,14 +37,14 @@ impl Model {
                 && self.is_kept(key[0], bucket)
                 && match place {
                     Some(place) => place == Some((key[0], bucket)),
-                    // A watermark that lags does not let reads of minted ids go back without bound.
+                    // Generated ids are searched for in only 32 buckets, even if the watermark lags.
                     None => class_bucket(key[0], self.now) - bucket <= 31,
                 }
         });
         found.map(|(key, done)| (key.clone(), (**done).clone()))
     }
 
-    /// Ends one that has no lease and no result.
+    /// Finishes an unleased execution without a result.
     pub(super) fn finish(&mut self, name: &Name, state: ExecutionState, reason: FinalReason) {
         let was_offered = {
             let row = &self.open[name].row;
@@ -75,7 +75,7 @@ impl Model {
         }
     }
 
-    /// Moves it into history; answers its row, and where that is.
+    /// Moves an execution to the history. Returns its row, retention class and bucket.
     pub(super) fn conclude(
         &mut self,
         name: &Name,
@@ -196,7 +196,7 @@ impl super::Planned {
         self.status.buffered.retain(|buffered| buffered != id);
     }
 
-    /// Counts an end.
+    /// Adds a finished execution to the schedule's totals and recent outcomes.
     pub(super) fn count(&mut self, done: &FinalExecution, level: u16) {
         let (row, status) = (&done.execution, &mut self.status);
         match row.state {
@@ -242,7 +242,7 @@ impl super::Planned {
 }
 
 impl Model {
-    /// What the end of an execution changes for its active schedule.
+    /// Pauses, replans or completes an active schedule after one of its executions ends.
     fn after_an_end(&mut self, planned: &mut super::Planned, state: ExecutionState) {
         if planned.status.state != ScheduleState::Active {
             return;

@@ -1,4 +1,4 @@
-//! Executions outside a lease: creation, lines, due times.
+//! Models unleased executions: their creation, ready queues and due times.
 
 use super::{Answer, Chosen, Model, Open, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
@@ -18,14 +18,14 @@ use punctual_model::schedule::JobTemplate;
 /// Tenant number and id.
 pub(super) type Name = (u32, String);
 
-/// What a submission meets at its unique key.
+/// The result of checking a submission's unique key.
 enum Held {
     Answers(ExecutionId),
-    /// Who gives way, and whom it waits for.
+    /// Create the execution. The fields are the execution that it replaces and the one that it waits for, if any.
     Passes(Option<Name>, Option<After>),
 }
 
-/// What a new execution is made of.
+/// The parameters for creating an execution.
 pub(super) struct New {
     pub(super) tenant: u32,
     pub(super) queue: u32,
@@ -172,7 +172,7 @@ impl Model {
         id
     }
 
-    /// Where one that was never leased waits.
+    /// Makes a never-leased execution ready if it can run now, or else sets its timer.
     pub(super) fn put_in_place(&mut self, row: &mut Execution) {
         let start = row.template.timeouts.start;
         if row.verdict() != Verdict::Met {
@@ -187,7 +187,7 @@ impl Model {
         }
     }
 
-    /// Whether one more may be created, when `leaving` goes first.
+    /// Checks the quotas for one more execution, not counting `leaving`, which it replaces.
     pub(super) fn room(
         &self,
         tenant: u32,
@@ -296,7 +296,7 @@ impl Model {
         answer(written, id)
     }
 
-    /// Those that have a unique key: the holder, then the one that waits for it.
+    /// Returns the open executions with this unique key: the holder, then the execution that waits for it.
     pub(super) fn holders(&self, tenant: u32, key: &str) -> Vec<&Open> {
         let has_it = |open: &&Open| {
             open.row.tenant.0 == tenant && open.row.unique_key.as_deref() == Some(key)
@@ -343,9 +343,9 @@ impl Model {
         )
     }
 
-    // ---- lines and due times ----------------------------------------------------------------------------------
+    // ---- ready queues and due times ----
 
-    /// Makes it ready, in its line or parked at its key.
+    /// Makes an execution ready, and parks it if its concurrency key is full.
     pub(super) fn offer(&mut self, row: &mut Execution, line_at: Timestamp) {
         if row.is_host_run() {
             return self.begin_host_run(row);
@@ -380,8 +380,8 @@ impl Model {
         max.saturating_sub(self.used_slots(tenant, key))
     }
 
-    /// Lets the first parked ones of a key into their lines: until `wanted` of them are not held by their queue or kind,
-    /// and `most` in all.
+    /// Moves a key's parked executions to their ready queues, until `wanted` runnable ones or `most` in total have
+    /// moved.
     pub(super) fn promote(&mut self, tenant: u32, key: &str, mut wanted: u32, most: u32) {
         let mut parked: Vec<_> = self
             .open
@@ -413,7 +413,7 @@ impl Model {
         }
     }
 
-    /// Whether its queue or its kind lets it not run.
+    /// Whether the execution is blocked by its queue or job kind.
     fn is_held(&self, row: &Execution) -> bool {
         let queue = &self.queues[&row.queue.0];
         let leases = self.open.values().filter_map(|open| open.lease.as_ref());

@@ -1,4 +1,4 @@
-//! Deciding occurrences, and firing by hand.
+//! Models firing a schedule's occurrences, and manual triggers.
 
 use super::executions::New;
 use super::schedules::goes_forward;
@@ -166,7 +166,7 @@ impl Model {
         Ok(id)
     }
 
-    /// Records a skip, joined to an equal neighbour of the same day.
+    /// Records a skip, merging it with the previous skip if that has the same cause and day.
     pub(super) fn skip(&mut self, planned: &mut Planned, record: &SkipRecord) {
         *planned.status.skipped.entry(record.reason).or_default() += record.count;
         self.event(
@@ -257,7 +257,7 @@ impl Model {
     }
 }
 
-/// The ledger's key of an execution that ended; a skip appends its reason.
+/// The occurrence history key for a finished run. A skip's key also has its reason appended.
 pub(super) fn ledger_key(planned: &Planned, class: u8, bucket: u32, at: Timestamp) -> Vec<u8> {
     let row = &planned.row;
     ledger_key_of(
@@ -268,7 +268,7 @@ pub(super) fn ledger_key(planned: &Planned, class: u8, bucket: u32, at: Timestam
     )
 }
 
-/// As [`ledger_key`], for a schedule that may be gone.
+/// Like [`occurrence_key`], but also works for a deleted schedule.
 pub(super) fn ledger_key_of(
     tenant: u32,
     id: &str,

@@ -1,5 +1,5 @@
-//! Random histories: commands that a leader and clients might propose in the present state of the model, right ones and
-//! wrong ones.
+//! Generates random command sequences for the differential test. It picks valid and invalid commands that a leader or
+//! client might send in the model's current state.
 
 use super::Model;
 use punctual_base::feature;
@@ -31,7 +31,7 @@ pub(super) mod tenants;
 mod tokens;
 mod work;
 
-/// A repeatable source of choices.
+/// A seeded random number generator.
 pub(super) struct Dice(u64);
 
 impl Dice {
@@ -56,7 +56,7 @@ impl Dice {
         u32::try_from(self.below(end)).expect("fits")
     }
 
-    /// Once in `n` times.
+    /// Returns true with probability 1/`n`.
     fn once_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
@@ -69,7 +69,8 @@ impl Dice {
         words[self.below(words.len())]
     }
 
-    /// Another source, which leaves this one where it is: a new choice then keeps the rest of every seeded history.
+    /// Derives another generator without advancing this one, so that adding a random choice does not change existing
+    /// seeded sequences.
     const fn fork(&self) -> Self {
         Self(self.0.rotate_left(17))
     }
@@ -84,7 +85,7 @@ pub(super) fn due_entries(model: &Model) -> Vec<DueEntry> {
     super::observe::due_of_model(model)
 }
 
-/// The next entry of a history.
+/// Generates the next random log entry.
 pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     let passed = *dice.pick(&[
         0, 0, 0, 1, 50, 700, 1_000, 1_000, 5_000, 20_000, 61_000, 61_000, 900_000, 3_700_000,
@@ -120,7 +121,7 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     }
 }
 
-/// Now and then raises the cluster to the newest feature level, or maintains dead letters.
+/// Occasionally raises the cluster to the newest feature level, or generates a command for a newer feature.
 fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     let raise = RaiseLevel {
         to: punctual_base::record::LEVEL,
@@ -139,8 +140,8 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     }
 }
 
-/// The next entry of a history in which little else happens than work under brakes. Ordinary histories have too few attempts
-/// for a brake to open.
+/// Generates the next log entry for a test focused on circuit breakers. Ordinary sequences have too few attempts for a
+/// breaker to recover.
 pub(super) fn braked_batch(model: &Model, dice: &mut Dice) -> Batch {
     if model.now == Timestamp::EPOCH {
         return batch(model, dice);
@@ -215,7 +216,7 @@ fn key(dice: &mut Dice) -> String {
     dice.word(&["k1", "weighted"]).to_owned()
 }
 
-/// Mostly without a condition, sometimes one that holds, sometimes one that does not.
+/// Picks a write precondition: usually none, and otherwise one that may or may not be met.
 fn expect(revision: Option<Revision>, dice: &mut Dice) -> Expect {
     match dice.below(12) {
         0 => Expect::Absent,
@@ -274,7 +275,7 @@ fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
     }
 }
 
-/// What a leader may raise: no live entry of the level is earlier.
+/// Generates valid due index watermarks, which are never later than their level's earliest entry.
 fn watermarks(model: &Model, dice: &mut Dice) -> AdminCommand {
     let due = due_entries(model);
     let mut levels = Vec::new();

@@ -1,12 +1,16 @@
-//! Bytes that must be read for ever: in `tests/golden`, `values.txt` and `commands.txt` hold format 1, which is written no
-//! more. `values2.txt` and `commands2.txt` hold format 2 up to feature level 2, and those with a 3 what needs level 3.
-//! All these are released and never change. `values4.txt` and `commands4.txt` hold what needs level 4. [`shape_tests`] keeps the types.
+//! Tests that stored values and commands stay readable, using the files in `tests/golden`. [`shape_tests`] checks the
+//! type definitions.
 //!
-//! A line is `kind version hex debug`: the bytes of one stored value (or of a batch of one command) and what they mean.
-//! Decoding must give that meaning, whatever fields were added since, and encoding the same bytes (in format 2). A new
-//! kind or version adds lines; a line never goes.
-//! `cargo test -p punctual-state golden -- --ignored` writes lines for what has none yet: run it after adding a field or a kind, and
-//! read the difference.
+//! `values.txt` and `commands.txt` hold format 1, which is no longer written. `values2.txt` and `commands2.txt` hold
+//! format 2 up to feature level 2, and the files numbered 3 hold data that needs level 3. All these are released and
+//! never change. `values4.txt` and `commands4.txt` hold data that needs level 4.
+//!
+//! Each line is `kind version hex debug`: the bytes of one value or one-command batch, and its `Debug` text. Decoding
+//! must give that text, apart from fields added later, and encoding must give the same bytes (in format 2). Lines are
+//! added for a new kind or version, and never removed.
+//!
+//! After adding a field or a kind, run `cargo test -p punctual-state golden -- --ignored` to write the missing lines,
+//! and review the diff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write as _};
@@ -49,16 +53,16 @@ use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, MemStore, StateStore};
 
-/// Lines kept for one kind: different in shape, not only in their numbers and names.
+/// Maximum number of golden lines for one kind. The lines must differ in structure, not just in numbers and names.
 const SHAPES_MAX: usize = 8;
-/// Larger values are left out: they say nothing new.
+/// Maximum size of a golden value in bytes. Larger values add no coverage.
 const BYTES_MAX: usize = 900;
 /// The highest feature level of a release. Only lines above it are written.
 const RELEASED_LEVEL: u16 = 3;
-/// Values and commands in the present format, each file with its highest level.
+/// The released golden files in the current format, each with its highest feature level.
 const RELEASED_VALUES: [(&str, u16); 2] = [("values2.txt", 2), ("values3.txt", 3)];
 const RELEASED_COMMANDS: [(&str, u16); 2] = [("commands2.txt", 2), ("commands3.txt", 3)];
-/// Values and commands above [`RELEASED_LEVEL`].
+/// The golden files for data that needs a level above [`RELEASED_LEVEL`].
 const VALUES: &str = "values4.txt";
 const COMMANDS_FILE: &str = "commands4.txt";
 
@@ -68,7 +72,7 @@ fn file(name: &str) -> PathBuf {
         .collect()
 }
 
-/// One line: bytes and what they mean.
+/// One line of a golden file: encoded bytes and their `Debug` text.
 struct Line {
     kind: u16,
     version: u8,
@@ -107,7 +111,7 @@ fn print(line: &Line) -> String {
     format!("{} {} {hex} {}\n", line.kind, line.version, line.meaning)
 }
 
-/// `$do` with `$row` as the type of the stored values of `$kind`.
+/// Evaluates `$do` with `$row` defined as the stored type whose kind number is `$kind`.
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
@@ -135,7 +139,7 @@ fn again<T: Stored + Debug>(bytes: &[u8]) -> (String, Vec<u8>) {
     (format!("{row:?}"), value::encode(&row).expect("encodes"))
 }
 
-/// Decodes a value of any kind: what it means, and its bytes encoded again.
+/// Decodes a value of any kind, and returns its `Debug` text and its re-encoded bytes.
 fn reread(kind: u16, bytes: &[u8]) -> (String, Vec<u8>) {
     with_stored!(kind, Row => again::<Row>(bytes))
 }
@@ -163,14 +167,14 @@ fn reread_batch(bytes: &[u8]) -> (String, Vec<u8>) {
     (format!("{:?}", batch.commands), again.to_vec())
 }
 
-/// Whether `now` says all that `then` said, in its order: fields may have come in between.
+/// Whether the text `now` contains all words of `then` in order. New fields may appear between them.
 fn keeps_meaning(then: &str, now: &str) -> bool {
     let words = |text| str::split(text, [' ', ',']).filter(|word| !word.is_empty());
     let mut now = words(now);
     words(then).all(|word| now.any(|other| other == word))
 }
 
-/// A value's meaning without its numbers, texts and repeats: which variants and options it shows.
+/// Reduces a `Debug` text to the set of type and variant names in it.
 fn shape(meaning: &str) -> String {
     let words = meaning.split(|c: char| !c.is_ascii_alphabetic());
     let named = words.filter(|w| w.starts_with(|c: char| c.is_ascii_uppercase()));
@@ -206,9 +210,9 @@ impl Collected {
     }
 }
 
-/// Seeds of histories with plans, which have a generator of their own.
+/// Seeds for command sequences with plans, which have their own generator.
 const WITH_PLANS: std::ops::Range<u64> = 1_000..1_020;
-/// The same for chains, batches and hosts.
+/// Seeds for command sequences with chains, batches and hosts, which have their own generator.
 const WITH_GROUPS: std::ops::Range<u64> = 2_000..2_010;
 
 fn next_batch(seed: u64, model: &Model, dice: &mut Dice) -> Batch {
@@ -263,7 +267,7 @@ fn collect_values(store: &MemStore, values: &mut Collected) {
     }
 }
 
-/// Random values of each type, for the fields and kinds that no history reaches.
+/// Adds random values of each type, to cover fields and kinds that no generated command sequence produces.
 fn collect_samples(values: &mut Collected, commands: &mut Collected) {
     for seed in 0..100 {
         let mut sampler = punctual_base::record::testing::Sampler::new(seed);
@@ -350,7 +354,7 @@ fn every_kind_has_golden_bytes() {
     assert_eq!(commands, codec::KINDS.iter().copied().collect());
 }
 
-/// Otherwise a mixed cluster would reject a request that the older release accepts.
+/// If released data needed a newer level, a mixed-version cluster would reject requests that the older release accepts.
 #[test]
 fn released_bytes_need_no_newer_level() {
     for (name, level) in RELEASED_VALUES {
@@ -401,7 +405,7 @@ fn a_meaning_may_grow_and_not_change() {
     assert!(!keeps_meaning("A { x: 1, y: 2 }", "A { x: 1 }"));
 }
 
-/// A command that no history holds would be compared with nothing.
+/// A command that the generators never produce would never be compared with the reference model.
 #[test]
 fn histories_hold_every_command() {
     let mut seen = BTreeSet::new();
@@ -420,7 +424,7 @@ fn histories_hold_every_command() {
     assert_eq!(seen, codec::KINDS.iter().copied().collect());
 }
 
-/// The number of a command, by its first bytes in a batch.
+/// Reads a command's kind number from its encoded form.
 fn number(command: &Command) -> u16 {
     let batch = Batch {
         proposed_at: punctual_base::time::Timestamp::EPOCH,

@@ -1,4 +1,5 @@
-//! The known hosts, and runs on every host. Histories are too small for the limits on hosts and their bytes.
+//! Models the known hosts, and runs on every host. Generated tests never reach the limits on the number and size of
+//! hosts.
 
 use std::collections::BTreeSet;
 
@@ -132,7 +133,7 @@ impl Model {
         });
     }
 
-    /// Gives a host its turn. Returns false if it must wait for another host to end.
+    /// Starts a host's job. Returns `false` if the host must wait for another host to finish.
     pub(super) fn start_host(&mut self, name: &Name, member: &Member) -> Result<bool, Refusal> {
         let row = &self.batches[name].row;
         let (counts, (_, each)) = (row.counts, row.hosts.clone().expect("a run"));
@@ -179,7 +180,7 @@ impl Model {
         Ok(true)
     }
 
-    /// Ends a host whose turn never comes.
+    /// Marks a host as cancelled without running its job.
     pub(super) fn drop_host(&mut self, name: &Name, member: &Member) {
         self.change(name, |group| {
             let own = group.members.get_mut(&member.name).expect("there");
@@ -196,7 +197,7 @@ impl Model {
         }
     }
 
-    /// Ends the run of a batch that has ended. No history has more than ten hosts.
+    /// Ends the run of a finished batch. Host lists are not truncated, because generated tests have at most ten hosts.
     pub(super) fn end_host_run(&mut self, name: &Name) {
         if !self.open.contains_key(name) {
             return;

@@ -1,4 +1,5 @@
-//! Which labels a tenant indexes. The entries themselves follow from the executions, and `verify` compares the two.
+//! Models which labels a tenant indexes. Index entries are not modelled, because `verify` checks them against the
+//! executions.
 
 use super::admin::wrote;
 use super::{Answer, Model};
@@ -28,7 +29,7 @@ impl Model {
         wrote(Written::Updated, self.revision())
     }
 
-    /// The generator asks for a step only if one step can finish the pass.
+    /// Completes the indexing at once. The generator only sends this command when a single step is enough.
     pub(super) fn advance_label_index(&mut self, command: &AdvanceLabelIndex) -> Outcome {
         let row = self.tenants.get_mut(&command.tenant.0);
         if let Some(index) = row.and_then(|row| row.label_index.as_mut()) {

@@ -1,4 +1,4 @@
-//! Leases: granting, reporting, expiring, revoking.
+//! Models granting leases, workers' reports, and lease expiry and revocation.
 
 use super::attempts::{Next, lost, repeat, settle};
 use super::executions::Name;
@@ -17,7 +17,7 @@ use punctual_model::command::outcome::{
 use punctual_model::execution::{Attempt, AttemptOutcome, Execution, ExecutionState, FinalReason};
 use punctual_model::lease::Lease;
 
-/// How a lease ends.
+/// The outcome, error, result and retry request with which a lease ends.
 pub(super) struct Ending {
     pub(super) outcome: AttemptOutcome,
     pub(super) error: Vec<u8>,
@@ -47,7 +47,7 @@ impl Ending {
 type Followed = (ExecutionState, Option<Timestamp>, Option<FinalReason>);
 
 impl Model {
-    /// When a lease ends by itself, and how.
+    /// Returns a lease's earliest deadline, and the attempt's outcome if that deadline passes.
     fn bound(&self, lease: &Lease) -> (Timestamp, AttemptOutcome) {
         let office = self.cluster.took_office_at;
         let confirm = lease.confirm_by_at.map(|by| {
@@ -154,7 +154,7 @@ impl Model {
         leases.filter(|lease| counts(lease)).count() as u64
     }
 
-    /// Whether every level admits it; if so its tokens are spent.
+    /// Checks all pauses and limits for a grant, and charges the rate limits if it is allowed.
     fn admit(&mut self, row: &Execution) -> Result<(), GrantRefusal> {
         let queue = &self.queues[&row.queue.0];
         let tenant = &self.tenants[&row.tenant.0];
@@ -245,7 +245,7 @@ impl Model {
         Ok(())
     }
 
-    // ---- what workers say -------------------------------------------------------------------------------------
+    // ---- workers' reports ----
 
     pub(super) fn report(&mut self, command: &ReportLeases) -> Outcome {
         let items = command.items.iter();
@@ -354,7 +354,7 @@ impl Model {
         }
     }
 
-    /// A word on a lease that is over: a repeat, or stale.
+    /// Handles a repeated or late report on a lease that has ended.
     fn judge_past(&self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
         let id = item.lease.execution.as_str();
         let chose = self
@@ -407,7 +407,7 @@ impl Model {
         Some((done.execution, Some(done.reason)))
     }
 
-    // ---- leases that end without a word -----------------------------------------------------------------------
+    // ---- expiry and revocation ----
 
     fn live(&self, item: &ExpireItem) -> Option<(Name, Lease)> {
         let LeaseRef {
@@ -463,7 +463,7 @@ impl Model {
         Outcome::Processed { done }
     }
 
-    /// Takes its lease away and counts it.
+    /// Removes an execution's lease and updates its attempt counters.
     fn count_lease(&mut self, name: &Name, ending: &Ending) -> (Execution, Lease, Next) {
         let open = self.open[name].clone();
         let (mut row, lease) = (open.row, open.lease.expect("leased"));

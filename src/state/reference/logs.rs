@@ -1,4 +1,4 @@
-//! Logs of jobs. Its histories have small logs, so one command always deletes all that it names.
+//! Models job logs. Generated logs are small, so one command always deletes all the logs that it names.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use punctual_store::{Family, View, value};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Logs {
-    /// By tenant, execution, token and end.
+    /// Log chunks by tenant, execution, fencing token and end offset.
     pub(super) chunks: BTreeMap<(u32, String, u64, u64), LogChunk>,
-    /// By tenant, execution and first token.
+    /// Expiry rows by tenant, execution and first fencing token.
     pub(super) expiries: BTreeMap<(u32, String, u64), LogExpiry>,
 }
 
@@ -48,7 +48,7 @@ impl Logs {
         self.expiries.insert(name, row);
     }
 
-    /// Notes when the logs of some attempts of `row` expire.
+    /// Records when the logs of `row` expire, for all attempts or for the one at index `only`.
     pub(super) fn expire(
         &mut self,
         row: &Execution,
@@ -70,7 +70,7 @@ impl Logs {
 }
 
 impl Model {
-    /// Removes a row of history before its time.
+    /// Deletes a history row before it expires.
     pub(super) fn erase(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.history.remove(key);
         if let Some(Record::Final(done)) = &record {

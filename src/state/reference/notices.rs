@@ -1,4 +1,4 @@
-//! Notices and alarms. What a notice says is made by the same code: here is when there is one.
+//! Models when notifications and alarms are sent. Their payloads are built by the real implementation's code.
 
 use super::executions::New;
 use super::{Model, Planned, timer};
@@ -107,7 +107,7 @@ impl Model {
         })
     }
 
-    /// The event as JSON, unless it is left out.
+    /// Returns the event as JSON, or `None` if the notification is suppressed.
     pub(super) fn event_to_send(
         &self,
         notify: &Notify,
@@ -167,7 +167,7 @@ impl Model {
         }
     }
 
-    /// An alarm's time has come. Answers whether there was one.
+    /// Handles a due alarm timer. Returns `false` if the entry is early or outdated.
     pub(super) fn look_at_alarm(&mut self, entry: &DueEntry) -> bool {
         let name = (entry.tenant.0, entry.id.clone());
         let Some(mut planned) = self.schedules.get(&name).cloned() else {
@@ -199,7 +199,7 @@ impl Model {
     }
 }
 
-/// The entry of a schedule's alarm.
+/// The due index entry of a schedule's alarm.
 pub(super) fn alarm_entry(name: &(u32, String), planned: &Planned) -> Option<DueEntry> {
     let key = planned.status.alarm?.due_key?;
     Some(DueEntry {

@@ -1,6 +1,6 @@
-//! Everything that can be seen of a state, from the model and from a store, in one comparable form.
+//! Converts the reference model and a real store to a common form, so that tests can compare them.
 //!
-//! Keys are read here from their bytes as `STORAGE.md` lays them out, not with the functions that write them.
+//! Keys are parsed from their bytes as `STORAGE.md` documents them, independently of the functions that write them.
 
 mod groups;
 
@@ -32,7 +32,8 @@ use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::{Family, View, due, value};
 
-/// A place in a line: queue (ready) or key (parked), tenant, 9 − priority, time, id; with the hint of a ready one.
+/// The key of a queued execution: queue (`Ok`, if ready) or concurrency key (`Err`, if parked), tenant, 9 − priority,
+/// time and id.
 type Place = (Result<u32, String>, u32, u8, Timestamp, String);
 
 #[derive(Debug, Default, PartialEq)]
@@ -69,7 +70,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    /// The first part in which two states differ, in words.
+    /// Describes the first difference between two states.
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
         let parts = [
             differ("log time", &self.now, &other.now),
@@ -131,7 +132,7 @@ fn differ_in<K: Debug + Ord, V: Debug + PartialEq>(
 
 // ---- the model ------------------------------------------------------------------------------------------------
 
-/// What can be seen of the model.
+/// Converts the model to the comparable form.
 pub(super) fn of_model(model: &Model) -> Observed {
     let mut seen = Observed {
         now: model.now,
@@ -194,7 +195,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
     seen
 }
 
-/// Counts dead letters by bucket, tenant and group; group 0 has the number of the others.
+/// Counts dead letters by bucket, tenant and group. Group 0 stores the number of groups.
 fn see_groups(seen: &mut Observed) {
     let mut groups: BTreeMap<Vec<u8>, (u64, u32)> = BTreeMap::new();
     for (key, record) in &seen.history {
@@ -216,7 +217,7 @@ fn see_groups(seen: &mut Observed) {
         .extend(rows.map(|(key, (count, groups))| (key, Record::Group(count, groups))));
 }
 
-/// Everything that waits for a time, by owner.
+/// Returns the due index entries that the model's objects should have.
 pub(super) fn due_of_model(model: &Model) -> Vec<DueEntry> {
     let entry = |name: &(u32, String), key: Option<DueKey>, kind| {
         key.map(|key| DueEntry {
@@ -298,7 +299,7 @@ fn see_open(seen: &mut Observed, name: &(u32, String), open: &Open) {
 
 // ---- a store --------------------------------------------------------------------------------------------------
 
-/// What can be seen of a store. Rows of history below their watermark are absent.
+/// Converts a store to the comparable form.
 pub(super) fn of_store(view: &dyn View) -> Observed {
     let state = Resident::load(view).expect("loads");
     let mut seen = Observed {
@@ -417,7 +418,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("text")
 }
 
-/// `tag tenant name`.
+/// Parses a key with the layout `tag tenant name`.
 fn named(key: &[u8]) -> (u32, String) {
     (u32_at(key, 1), text(&key[5..]))
 }

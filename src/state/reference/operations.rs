@@ -1,4 +1,4 @@
-//! Bulk work, item by item.
+//! Models bulk operations.
 
 use super::executions::New;
 use super::{Answer, Caller, Model};
@@ -79,7 +79,7 @@ impl Model {
         wrote(Written::Created, id)
     }
 
-    /// Histories are too short for more than a thousand.
+    /// Deletes operations that ended 30 days ago. Generated tests never reach the limit of 1,000 operations.
     pub(super) fn forget_operations(&mut self) {
         let now = self.now;
         self.operations.retain(|_, row| match row.state {
@@ -311,7 +311,7 @@ impl Model {
         })
     }
 
-    /// Counts something about an execution that an operation made, which stops when too many fail.
+    /// Updates the counters of the bulk operation that created an execution, and pauses the operation if too many fail.
     pub(super) fn note(&mut self, operation: Option<OperationId>, count: impl FnOnce(&mut Tally)) {
         let Some(row) = operation.and_then(|id| self.operations.get_mut(&id)) else {
             return;

@@ -1,4 +1,4 @@
-//! New executions of a schedule while others of it are open.
+//! Models overlap policies, which apply when a schedule fires while earlier runs are open.
 
 use super::hosts::is_on_hosts;
 use super::{Model, Planned};
@@ -8,14 +8,14 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::{SkipReason, SkipRecord};
 
 impl Planned {
-    /// Open executions that wait for no other.
+    /// Returns the schedule's open executions that are not buffered.
     pub(super) fn running(&self) -> Vec<ExecutionId> {
         let waits = |id: &ExecutionId| self.status.buffered.iter().any(|b| b == id);
         let open = self.status.open.iter();
         open.filter(|id| !waits(id)).cloned().collect()
     }
 
-    /// Whether one more would have to wait, or who keeps it from coming into being.
+    /// Whether a new execution must be buffered. Returns the blocking execution as an error if no new one is allowed.
     pub(super) fn admits(&self, policy: Overlap) -> Result<bool, ExecutionId> {
         let running = self.running();
         if running.is_empty() {
@@ -45,7 +45,7 @@ impl Planned {
 }
 
 impl Model {
-    /// The newest open one waits from now on, and some give way to it.
+    /// Buffers the newest open execution, and cancels the executions that it replaces.
     pub(super) fn enter_buffer(&mut self, planned: &mut Planned, policy: Overlap) {
         let newest = planned.status.open.last().expect("just created").clone();
         planned.status.buffered.push(newest);
@@ -85,7 +85,7 @@ impl Model {
         }
     }
 
-    /// Ends one that nobody works on.
+    /// Cancels an unleased execution in favour of a newer one.
     fn displace(&mut self, planned: &mut Planned, id: &ExecutionId) {
         let name = (planned.row.tenant.0, id.to_string());
         let request = self.request();
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// Lets buffered ones go: the oldest when nothing else is open, or all of them.
+    /// Starts the oldest buffered execution if nothing is running, or all buffered executions if `all` is set.
     pub(super) fn start_buffered(&mut self, planned: &mut Planned, all: bool) {
         while !planned.status.buffered.is_empty() {
             if !all && !planned.running().is_empty() {

@@ -1,4 +1,4 @@
-//! Records of membership changes and scheduled backups.
+//! Models the recording of membership changes and scheduled backups.
 
 use super::Model;
 use punctual_model::command::admin::{RecordBackup, RecordMembers};

@@ -1,4 +1,4 @@
-//! Dead letters that run again, and times that are moved.
+//! Models replaying dead letters and rescheduling executions.
 
 use super::executions::{Name, New};
 use super::hosts::is_on_hosts;
@@ -13,7 +13,7 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::ScheduleState;
 
 impl Model {
-    /// What an open execution is, leased or not.
+    /// Returns an open execution's state, which is `Leased` if it has a lease.
     fn state_of(&self, name: &Name) -> Option<ExecutionState> {
         let open = self.open.get(name)?;
         Some(match open.lease {
@@ -109,7 +109,7 @@ impl Model {
         Ok(id)
     }
 
-    /// The schedule that made it, unless that is gone.
+    /// Returns the schedule that created the execution, if it still exists.
     fn schedule_of(&self, row: &Execution) -> Option<Name> {
         let occurrence = row.run_of()?;
         let name = (row.tenant.0, occurrence.schedule.to_string());
@@ -117,7 +117,7 @@ impl Model {
         (planned.row.incarnation == occurrence.incarnation).then_some(name)
     }
 
-    /// The name of the queue that a replay goes to.
+    /// Checks a replay's preconditions, and returns the name of its queue.
     fn may_run_again(&self, dead: &Execution) -> Result<QueueId, Refusal> {
         self.may_replay_member(dead)?;
         let key = dead.unique_key.as_ref();

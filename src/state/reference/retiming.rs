@@ -1,4 +1,4 @@
-//! Corrections of the clock.
+//! Models clock corrections and how schedules adjust to them.
 
 use super::schedules::goes_forward;
 use super::{Answer, Model};

@@ -1,9 +1,10 @@
-//! Arithmetic of retries and rates, from the words of the contract.
+//! Computes retry backoff and rate limits from their documented formulas, independently of the real code.
 
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::policy::{RateLimit, RetryPolicy};
 
-/// min(max, initial × multiplier^(n−1)) in whole milliseconds, jitter of ± a part of it, clamped to the maximum.
+/// Computes min(max, initial × multiplier^(n−1)) in whole milliseconds, adds proportional jitter, and clamps to the
+/// maximum.
 pub(super) fn backoff(policy: &RetryPolicy, n: u32, draw: u32) -> Millis {
     let max = u128::from(policy.max_backoff.0);
     let initial = u128::from(policy.initial_backoff.0);
@@ -13,7 +14,7 @@ pub(super) fn backoff(policy: &RetryPolicy, n: u32, draw: u32) -> Millis {
     for _ in 1..n {
         numerator *= multiplier;
         denominator *= 1_000;
-        // In lowest terms, so that many attempts with a small multiplier do not overflow.
+        // Reduce the fraction, so that many attempts with a small multiplier do not overflow.
         for prime in [2, 5] {
             while numerator.is_multiple_of(prime) && denominator.is_multiple_of(prime) {
                 (numerator, denominator) = (numerator / prime, denominator / prime);
@@ -30,13 +31,14 @@ pub(super) fn backoff(policy: &RetryPolicy, n: u32, draw: u32) -> Millis {
     Millis(u64::try_from(moved.max(least).min(max)).expect("fits"))
 }
 
-/// One grant at `now` under a rate: the new theoretical arrival time, or the first time at which one is admitted.
+/// Takes one grant from a rate limit. Returns the new theoretical arrival time, or the earliest time at which a grant
+/// is allowed.
 pub(super) fn take(rate: &RateLimit, tat_ns: u64, now: Timestamp) -> Result<u64, Timestamp> {
     let now_ns = i128::from(now.millis()) * 1_000_000;
     let per_ns = i128::from(rate.per.0) * 1_000_000;
     let count = i128::from(rate.count);
     let interval = (per_ns + count - 1) / count;
-    // Up to 100 ms of lateness is kept, so that the delay of entries does not eat into the rate.
+    // Up to 100 ms of lateness can be caught up, so that slow commits do not lower the rate.
     let late = now_ns - i128::from(tat_ns);
     let keeps = (0..=100_000_000).contains(&late);
     let tat = if keeps {
@@ -44,7 +46,7 @@ pub(super) fn take(rate: &RateLimit, tat_ns: u64, now: Timestamp) -> Result<u64,
     } else {
         i128::from(tat_ns).max(now_ns)
     };
-    // It conforms when it comes no earlier than `burst` intervals before the arrival time that it leads to.
+    // A grant is allowed up to `burst` intervals before its new theoretical arrival time.
     let earliest = tat - interval * (i128::from(rate.burst) - 1);
     if now_ns >= earliest {
         return Ok(u64::try_from(tat + interval).expect("fits"));

@@ -1,4 +1,4 @@
-//! Lifting the rejection of a plan, and the audit record of an evaluation.
+//! Models reopening a rejected plan, and the audit record of a policy evaluation.
 
 use super::control::is_approver;
 use super::{Answer, Model};
@@ -8,7 +8,7 @@ use punctual_model::command::outcome::Outcome;
 use punctual_model::control::{Evaluation, RuleEffect};
 
 impl Model {
-    /// Evaluations in histories have at most one finding, and it has no texts.
+    /// Audits a policy evaluation. Generated evaluations have at most one finding, with empty text fields.
     pub(super) fn audit_verdict(&mut self, hash: &str, evaluation: &Evaluation) {
         let enforced = evaluation.findings.iter().find(|one| !one.is_shadow);
         let Some(finding) = enforced.filter(|_| self.cluster.has(feature::POLICY_EVIDENCE)) else {

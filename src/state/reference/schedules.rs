@@ -1,4 +1,4 @@
-//! Definition, pause and removal of schedules.
+//! Models creating, editing, pausing and removing schedules.
 
 use super::{Answer, Model, Planned, demand, timer};
 use punctual_base::feature;
@@ -35,7 +35,8 @@ impl Planned {
         }
     }
 
-    /// Whether nothing is open or to come. A schedule with parents can always run again.
+    /// Whether the schedule has no open execution and no future occurrence. A schedule with parents can always run
+    /// again.
     pub(super) fn is_over(&self) -> bool {
         self.status.next.is_none() && self.status.open.is_empty() && !self.is_chained()
     }
@@ -52,7 +53,7 @@ impl Planned {
     }
 }
 
-/// Whether a plan made from `seen` goes forward only.
+/// Whether `plan` keeps or advances the cursor in `seen`, and its next occurrence is after its cursor.
 pub(super) fn goes_forward(plan: &Plan, seen: Option<Seen>) -> bool {
     let starts = seen.is_none_or(|seen| seen.cursor <= plan.cursor);
     starts && plan.next.is_none_or(|next| plan.cursor < next.nominal_at)
@@ -191,7 +192,7 @@ impl Model {
         planned
     }
 
-    /// Moves on to a plan: what comes next, or completion.
+    /// Applies a plan: moves the cursor, and sets the next occurrence or completes the schedule.
     pub(super) fn go_on(&self, planned: &mut Planned, plan: &Plan) {
         let is_active = planned.status.state == ScheduleState::Active;
         planned.status.cursor = plan.cursor;
@@ -202,7 +203,7 @@ impl Model {
         self.wake(planned);
     }
 
-    /// What a plan brings next; a rule that counts from the end counts from now when nothing is open.
+    /// Returns a plan's next occurrence. An `after_end` rule counts from now if no execution is open.
     pub(super) fn coming(&self, planned: &Planned, plan: &Plan) -> Option<Next> {
         match plan.next {
             _ if planned.is_used_up() => None,
@@ -211,7 +212,7 @@ impl Model {
         }
     }
 
-    /// Sets the one timer that the state calls for.
+    /// Sets the schedule's timer for its next occurrence, the end of its pause, or its removal.
     pub(super) fn wake(&self, planned: &mut Planned) {
         let at = match &planned.status.state {
             ScheduleState::Active => planned

@@ -1,4 +1,4 @@
-//! The end of a tenant, thing by thing.
+//! Models deleting a tenant, one object at a time.
 
 use super::admin::wrote;
 use super::{Answer, DAYS_90, Limits, Model, Named, Record, class_bucket, demand, history_key};
@@ -16,7 +16,7 @@ use punctual_model::command::{Actor, Command, Expect};
 use punctual_model::operation::{OperationState, TenantDeletion};
 use punctual_model::policy::PauseInfo;
 
-/// The tenant's first thing from the cursor on, else its first; the cursor moves there.
+/// Returns the tenant's first object at or after the cursor, wrapping around if needed, and moves the cursor to it.
 fn next<'a, T>(all: &'a Named<T>, (tag, no): (u8, u32), cursor: &mut Vec<u8>) -> Option<&'a T> {
     let own = all.iter().filter(|(name, _)| name.0 == no);
     let keyed = own.map(|(name, thing)| {
@@ -93,7 +93,7 @@ impl Model {
         wrote(Written::Created, id.0)
     }
 
-    /// After an abort.
+    /// Restores a tenant after its deletion was aborted.
     pub(super) fn keep_tenant(&mut self, id: OperationId) {
         let (operation, revision) = (self.operations[&id].clone(), self.revision());
         if let Some(deletion) = operation.deletion {

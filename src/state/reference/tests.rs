@@ -1,7 +1,7 @@
-//! Apply against the model, over random histories.
+//! Compares the real state machine with the reference model on random command sequences ("histories").
 //!
-//! A failure prints the seed and the number of entries of the shortest history that shows it; `replay` with these two
-//! runs it alone.
+//! A failure prints the seed and length of the shortest failing sequence. Add them to
+//! `histories_that_once_failed_agree` to reproduce it.
 
 mod groups;
 
@@ -25,12 +25,12 @@ use punctual_model::tenant::{TenantSpec, TenantUsage};
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::{Family, MemStore, StateStore, View};
 
-/// Histories in a run: fewer where nothing is optimised.
+/// Number of random command sequences per run. Debug builds run fewer.
 const HISTORIES: u32 = if cfg!(debug_assertions) { 400 } else { 2_500 };
-/// Entries of the longest history.
+/// Maximum number of log entries in a random sequence.
 const ENTRIES_MAX: usize = 60;
 
-/// A state machine of the product.
+/// The real state machine, with its store.
 struct Real {
     store: Arc<dyn StateStore>,
     replica: Replica,
@@ -54,7 +54,7 @@ impl Real {
     }
 }
 
-/// The entry as the log carries it: through the codec and back.
+/// Encodes a batch as a log record, and checks that it decodes unchanged.
 fn committed(index: u64, batch: &Batch) -> LogRecord {
     let bytes = codec::encode(batch).expect("encodes");
     assert_eq!(codec::decode(&bytes).expect("decodes"), *batch);
@@ -68,7 +68,7 @@ fn committed(index: u64, batch: &Batch) -> LogRecord {
     }
 }
 
-/// A history: seed and number of entries. Only the length shrinks: an entry depends on all before it.
+/// Generates a seed and an entry count. Only the count shrinks, because each entry depends on all earlier ones.
 fn histories() -> impl Strategy<Value = (u64, usize)> {
     (any::<u64>().no_shrink(), 1..=ENTRIES_MAX)
 }
@@ -85,7 +85,7 @@ fn run(histories_count: u32, test: impl Fn(u64, usize) -> Result<(), TestCaseErr
     }
 }
 
-/// Applies an entry to the model and to `real`; they must agree on what came of it.
+/// Applies an entry to the model and to `real`, and checks that their outcomes and states agree.
 fn step(model: &mut Model, index: u64, batch: &Batch, real: &Real) -> Result<Tally, TestCaseError> {
     let expected = model.apply(index, batch);
     let outcomes = real.apply(committed(index, batch));
@@ -103,7 +103,7 @@ fn step(model: &mut Model, index: u64, batch: &Batch, real: &Real) -> Result<Tal
     Ok(tally)
 }
 
-/// Applies a history to the model and to `real`; they must agree after every entry.
+/// Applies a random command sequence to the model and to `real`. They must agree after every entry.
 fn agree(seed: u64, len: usize, real: &Real) -> Result<(Model, Tally), TestCaseError> {
     let mut model = Model::new();
     let mut dice = Dice::new(seed);
@@ -116,7 +116,7 @@ fn agree(seed: u64, len: usize, real: &Real) -> Result<(Model, Tally), TestCaseE
     Ok((model, tally))
 }
 
-/// What histories brought about, so that a generator that stops reaching something is noticed.
+/// Counts the outcomes that random tests produce, to detect when a generator stops covering one.
 #[derive(Clone, Debug, Default)]
 struct Tally(std::collections::BTreeMap<String, u64>);
 
@@ -139,7 +139,7 @@ impl Tally {
 }
 
 impl Tally {
-    /// How executions ended: an expiry tells no reason in its outcome.
+    /// Counts the reasons why executions ended, because the outcome of an expiry command does not include them.
     fn add_ends(&mut self, model: &Model) {
         for record in model.history.values() {
             if let Record::Final(done) = record {
@@ -149,7 +149,7 @@ impl Tally {
     }
 }
 
-/// Outcomes, refusals and ends that random histories must reach.
+/// The outcomes, rejections and final reasons that the random tests must cover.
 const REACHED: &[&str] = &[
     "AlreadyExists",
     "AlreadyFinal",
@@ -290,7 +290,7 @@ fn brakes_do_what_the_model_does() {
     );
 }
 
-/// Whatever histories store for a tenant, also of kinds that are added later, must go with it. The feed and the chain are on.
+/// Deleting a tenant must remove all its rows, including kinds added later. The feed and audit chain are enabled.
 #[test]
 fn a_deleted_tenant_leaves_no_row() {
     let mut removed = 0;
@@ -329,9 +329,9 @@ fn a_deleted_tenant_leaves_no_row() {
         for no in (2..model.cluster.next_tenant).filter(|no| !model.tenants.contains_key(no)) {
             removed += 1;
             for family in [Family::Meta, Family::Live, Family::Body] {
-                // These letters are followed by the number of a queue, or of an operation.
+                // Keys with the tags `Qqco` continue with a queue or operation number, not a tenant.
                 let is_its = |key: &Vec<u8>| {
-                    // The leader's sweep deletes logs; `verify` checks that it will find them.
+                    // The leader's cleanup deletes logs; `verify` checks that it will find them.
                     let is_log = family == Family::Body && key[0] == b'L';
                     !is_log && !b"Qqco".contains(&key[0]) && key[1..].starts_with(&no.to_be_bytes())
                 };
@@ -364,7 +364,7 @@ fn limits_do_what_the_model_does() {
     );
 }
 
-/// Dense work at level 1, so that dead letters lack groups, and then their maintenance at the newest level.
+/// Creates ungrouped dead letters at feature level 1, then runs their maintenance at the newest level.
 #[test]
 fn dead_letter_maintenance_does_what_the_model_does() {
     let (mut dropped, mut grouped) = (0, 0);
@@ -491,7 +491,7 @@ fn plans_do_what_the_model_does() {
     }
 }
 
-/// A crash leaves a prefix of the entries, at least up to the last flush; the log brings the rest again.
+/// A crash keeps a prefix of the entries, at least up to the last flush. The rest are replayed from the log.
 #[test]
 fn entries_applied_again_after_a_crash_give_the_same_state() {
     run(HISTORIES / 10, |seed, len| {
@@ -534,7 +534,7 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
     });
 }
 
-/// The store on disk holds what the model says, and still does after it was closed and opened again.
+/// The RocksDB store matches the model, also after it is closed and reopened.
 #[cfg(feature = "disk")]
 #[test]
 fn apply_does_the_same_on_disk() {
@@ -559,7 +559,7 @@ fn apply_does_the_same_on_disk() {
     });
 }
 
-/// Runs one history alone: put the seed and length of a failure here.
+/// Runs fixed command sequences. Add a failure's seed and length here to reproduce it.
 #[test]
 fn histories_that_once_failed_agree() {
     for (seed, len) in [(1, ENTRIES_MAX), (2, ENTRIES_MAX), (3, ENTRIES_MAX)] {

@@ -1,4 +1,4 @@
-//! Throttles, ramps, and the slots of concurrency keys.
+//! Models throttles, ramps, and the slots of concurrency keys.
 
 use super::admin::wrote;
 use super::retries::take;
@@ -27,7 +27,7 @@ impl Model {
         self.audit(owner, &format!("{noun}.{verb}"), target);
     }
 
-    /// Answers whether `change` did anything to what is in force.
+    /// Applies `change` to a scope's throttle, and returns whether the effective throttle or ramp changed.
     fn change_throttle(&mut self, scope: &PauseScope, change: impl Fn(&mut Throttle)) -> bool {
         let now = self.now;
         let mut row = self
@@ -96,7 +96,7 @@ impl Model {
         }
     }
 
-    /// The throttles over it as a grant would leave them; `None`: one lets it not through.
+    /// Returns the execution's throttles as they would be after a grant, or `None` if one blocks it.
     pub(super) fn pass_throttles(&self, row: &Execution) -> Option<Vec<Throttle>> {
         let now = self.now;
         let pass = |mut throttle: Throttle| {
@@ -157,7 +157,7 @@ impl Model {
         })
     }
 
-    /// The limit of its key: its own, or that of the queue for each.
+    /// Returns the limit of the execution's concurrency key, or else its queue's `max_leased_per_key`.
     pub(super) fn key_limit(&self, row: &Execution) -> Option<u32> {
         self.limits_of(row)
             .max_leased
@@ -169,7 +169,7 @@ impl Model {
             && self.queues[&row.queue.0].spec.ageing.is_none()
     }
 
-    /// Answers whether it has to wait for more slots.
+    /// Reserves key slots if too few are free, and returns whether the execution must wait for them.
     pub(super) fn reserve(&mut self, row: &Execution) -> bool {
         let Some(key) = row.template.concurrency_key.clone() else {
             return false;
@@ -194,7 +194,7 @@ impl Model {
         waits
     }
 
-    /// The slots that the end of its lease leaves to parked work.
+    /// Returns how many slots parked executions may take when this execution's lease ends.
     pub(super) fn give_back(&mut self, row: &Execution) -> u32 {
         if self.limits_of(row).reserved == 0 {
             return row.template.key_slots.unwrap_or(1);

@@ -1,4 +1,4 @@
-//! Tokens.
+//! Models creating, revoking and using API tokens.
 
 use super::admin::wrote;
 use super::{Answer, Model, demand};
@@ -12,7 +12,7 @@ impl Model {
         token.spec.expires_at.is_some_and(|end| end <= self.now)
     }
 
-    /// Histories are too short for any of the bounds.
+    /// Creates or replaces a token. Quotas are not modelled, because generated tests never reach them.
     pub(super) fn put_token(&mut self, command: &PutToken) -> Answer {
         let name = command.token.to_string();
         let row = self.tokens.get(&name).filter(|row| !self.is_over(row));

@@ -1,4 +1,5 @@
-//! Which events and links an entry leaves. Hashes are checked by `verify`, after every entry.
+//! Models the change feed events and audit chain links that each entry writes. `verify` checks the hashes after every
+//! entry.
 
 use super::admin::wrote;
 use super::{Answer, DAYS_90, Model, Record, class_bucket, class_keeping, history_key};
@@ -9,7 +10,7 @@ use punctual_model::command::outcome::Written;
 #[derive(Default)]
 pub(super) struct Trails {
     retention: Option<Millis>,
-    /// The entry that turned the feed on.
+    /// Log index of the entry that enabled the feed.
     since: u64,
     events: Vec<(String, String)>,
     records: usize,
@@ -41,7 +42,7 @@ impl Model {
         wrote(Written::Updated, self.revision())
     }
 
-    /// No entry of a history has more events than one row holds.
+    /// Writes the entry's audit link and feed events. A generated entry's events always fit in one row.
     pub(super) fn end_entry(&mut self) {
         let (now, token) = (self.now, self.token);
         let key = |class, tag| {

@@ -1,9 +1,8 @@
-//! Words on leases that are over: repeats of an accepted one, and stale ones.
+//! Handles reports on leases that have already ended: repeats of an accepted report, and late reports.
 //!
-//! Callers: [`super::report`]. Invariant: what is answered comes from the recorded attempt, so a
-//! repeat gets the first answer however often it comes. Limits: the attempts kept with an execution
-//! ([`punctual_model::execution`]), and for a final execution with a minted id one that ended within
-//! [`LOOK_BACK`]; what is older is `unknown`.
+//! Invariant: the result comes from the recorded attempt, so every repeat gets the original result. The result is
+//! `unknown` if the attempt is no longer retained (see [`punctual_model::execution`]), or if an execution with a
+//! generated id finished more than [`LOOK_BACK`] ago.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -24,27 +23,27 @@ use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 /// How far back ended executions are looked for. A worker repeats a report within minutes.
 const LOOK_BACK: Millis = Millis::days(1);
-/// Tenants looked through for one chosen id.
+/// Maximum number of tenants searched for one client-chosen execution id.
 const NAMESAKES_MAX: usize = 16;
 
-/// Answers words on leases that are over; made once a command.
+/// Finds the results for reports on ended leases. One is created for each command.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     /// Retention classes that hold rows, found when first needed.
     classes: Option<BTreeSet<RetentionClass>>,
 }
 
-/// The execution that a stale word names, as it is now.
+/// The current state of the execution that a late report refers to.
 struct Past {
     execution: Execution,
     reason: Option<FinalReason>,
 }
 
 impl Repeats {
-    /// The answer to `item`.
+    /// Returns the original result if `item` repeats an accepted report, and otherwise `LeaseLost`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub(super) fn answer(
         &mut self,
         context: &Context<'_>,
@@ -52,7 +51,7 @@ impl Repeats {
         item: &ReportItem,
     ) -> Result<ReportResult, Fault> {
         let id = &item.lease.execution;
-        // A chosen id is looked up first: it may look like a minted one of another tenant.
+        // Try client-chosen ids first, because one may look like another tenant's generated id.
         for tenant in namesakes(context, id)? {
             if let Some(answer) = self.answer_in(context, tenant, worker, item)? {
                 return Ok(answer);
@@ -123,7 +122,7 @@ impl Repeats {
     }
 }
 
-/// Tenants in which somebody chose this id.
+/// Returns the tenants that have an execution with this client-chosen id.
 fn namesakes(context: &Context<'_>, id: &ExecutionId) -> Result<Vec<TenantNo>, Fault> {
     let prefix = keys::pointer_prefix(id);
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Workers' words: what is accepted, what is stale, what a repeat answers.
+//! Tests accepted, late and repeated worker reports.
 
 use super::*;
 use crate::testkit::*;
@@ -75,7 +75,7 @@ fn a_renewal_may_change_the_length_and_only_a_shorter_one_moves_the_deadline_bac
         world.lease(&id).unwrap().deadline_at,
         start.plus(Millis::secs(60))
     );
-    // Received before the last one, applied after it.
+    // This renewal was received before the previous one, but is applied after it.
     world.report_received("w1", &lease, renew(), start.minus(Millis::secs(1)));
     assert_eq!(
         world.lease(&id).unwrap().deadline_at,
@@ -231,7 +231,7 @@ fn a_repeated_report_gets_the_first_answer_and_changes_nothing() {
         let again = world.report("w1", &lease, action.clone());
         assert_eq!(again, as_replay(&first), "{action:?}");
         assert_eq!(before, (world.open(&id), world.ended(&id)), "{action:?}");
-        // Also when the execution has moved on meanwhile.
+        // The repeat gets the same result even after the execution has been leased again.
         if world.open(&id).is_some() {
             world.process_due();
             let next = world.grant("w2", &id).lease;

@@ -1,4 +1,4 @@
-//! What follows an attempt, as tables.
+//! Tests the retry decision for each outcome of an attempt.
 
 use super::*;
 use crate::testkit::{START, template, worker_id};
@@ -179,7 +179,7 @@ fn the_last_attempt_ends_as_a_dead_letter_whatever_ended_it() {
             "{outcome:?}"
         );
     }
-    // One given back is not the last.
+    // A release does not use up the last attempt.
     let mut e = execution();
     e.attempts_started = 2;
     assert_eq!(after(&mut e, AttemptOutcome::Released, POLICY), Next::Ready);
@@ -237,10 +237,10 @@ fn lease_losses_in_a_row_make_poison_and_a_report_ends_the_row() {
 fn max_elapsed_only_forbids_a_new_attempt_later_than_it() {
     let mut e = execution();
     e.template.retry.max_elapsed = Some(Millis::secs(2));
-    // Started at 0, fails at 1 s, the next one at 2 s is allowed.
+    // The first attempt starts at 0 s and fails at 1 s. A retry at 2 s is allowed.
     let next = after(&mut e, AttemptOutcome::Failed, POLICY);
     assert_eq!(next, backing_off(Millis::secs(1)));
-    // The second backs off for 2 s: 3 s is too late.
+    // The second failure backs off for 2 s, and a retry at 3 s is too late.
     let next = after(&mut e, AttemptOutcome::Failed, POLICY);
     assert_eq!(next, dead(FinalReason::MaxElapsed));
 }
@@ -272,7 +272,7 @@ fn what_never_began_is_never_held_against_an_execution_however_often() {
         for _ in 0..RELEASES_AT_ONCE_MAX {
             assert_eq!(after(&mut e, outcome, POLICY), Next::Ready, "{outcome:?}");
         }
-        // From here on it does not go round at full speed.
+        // Further releases back off, to prevent a busy loop.
         assert_eq!(after(&mut e, outcome, POLICY), waiting(Millis::secs(1)));
         assert_eq!(after(&mut e, outcome, POLICY), waiting(Millis::secs(2)));
         let wish = Wish {

@@ -1,4 +1,5 @@
-//! Pausing and resuming a schedule. A pause is not an outage: what falls into it is skipped as `paused` at resume.
+//! Pauses and resumes schedules. On resume, the occurrences during the pause are skipped as `paused`, not treated as
+//! misfires.
 
 use super::{answer, arm, disarm, follow, leads_on, load, seen, store, target};
 use crate::admin;
@@ -18,7 +19,7 @@ use punctual_model::notice::NoticeEvent;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
-/// Stops a schedule. One that is paused already keeps its `since`, name and reason; another `until` takes effect.
+/// Pauses a schedule. If it is already paused, only `until` changes.
 impl Apply for PauseSchedule {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -70,11 +71,11 @@ fn enter(
     arm(context, schedule, status);
 }
 
-/// Pauses an active schedule by its own rule (`pause_after_failures`), with an audit record. Its revision stays: no
-/// person changed it. The caller writes the status row.
+/// Pauses an active schedule that has reached `pause_after_failures`, and writes an audit record. The revision stays
+/// the same, because no user changed the schedule. The caller writes the status row.
 ///
 /// # Errors
-/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn pause_itself(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -106,7 +107,7 @@ pub(crate) fn pause_itself(
     notices::of_schedule(context, schedule, status, NoticeEvent::PausedItself, &news)
 }
 
-/// Lets a schedule go on. The leader's own resume (the end of a timed pause) counts only when `until` has passed.
+/// Resumes a schedule. The leader can only end a timed pause whose `until` has passed.
 impl Apply for ResumeSchedule {
     fn weight(&self) -> usize {
         1 + self.steps.len()
@@ -143,7 +144,7 @@ impl Apply for ResumeSchedule {
         }
         disarm(context, &schedule, &mut status);
         status.state = ScheduleState::Active;
-        // Whoever resumes it gives it the whole row of failures again.
+        // Resuming resets the count for `pause_after_failures`.
         status.failures_in_row = 0;
         alarm::restart(context, (tenant, &self.id), &mut status);
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;

@@ -1,4 +1,4 @@
-//! Creating and replacing a schedule: one entry that also re-plans.
+//! Creates and replaces schedules. The same command also sets the schedule's new plan.
 
 use super::{answer, disarm, follow, follow_anew, leads_on, load, seen, store, target};
 use crate::almanac;
@@ -26,8 +26,8 @@ use punctual_store::{Family, keys};
 
 /// Creates or replaces a schedule.
 ///
-/// A creation writes an audit record only when it says more than the schedule's own row does: a named caller or a
-/// reason. Every replacement writes one.
+/// Every replacement is audited. A creation is audited only if it has a named caller or a reason, because the
+/// schedule's row already records the rest.
 impl Apply for PutSchedule {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -76,7 +76,7 @@ impl Apply for PutSchedule {
     }
 }
 
-/// A replacement that leaves the rule, and what is planned, as they are.
+/// Applies a bulk operation's changes to a schedule, keeping its rule and next occurrence.
 impl Apply for UpdateSchedule {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -129,7 +129,7 @@ impl Apply for UpdateSchedule {
     }
 }
 
-/// Whether the former schedule runs, and what it owes lies between its cursor and the new one.
+/// Whether the existing schedule is active, and its pending occurrence in `kept` lies between the old and new cursors.
 fn may_still_create(
     present: Option<&(Schedule, ScheduleStatus)>,
     kept: &[Step],
@@ -141,7 +141,7 @@ fn may_still_create(
     })
 }
 
-/// The former rule's occurrence that is still to come, as a step.
+/// Returns a step that creates the old rule's pending occurrence, if the command keeps one.
 fn kept(command: &PutSchedule) -> Vec<Step> {
     let cause = Cause::Due;
     let create = |planned| Step::Create { planned, cause };
@@ -242,7 +242,7 @@ fn replace(
     }
     steps::decide(context, former, &mut status, kept)?;
     if schedule.spec.overlap.policy == Overlap::Allow {
-        // Nothing has to wait for others any more.
+        // The new policy allows overlaps, so buffered runs need not wait.
         overlap::start_all(context, schedule.tenant, &mut status)?;
     }
     if queue != former.queue && context.has(feature::QUEUE_MOVES) {
@@ -274,8 +274,8 @@ fn replace(
     Ok(answer(Written::Updated, &schedule))
 }
 
-/// Open executions that no worker has go to the schedule's new queue with it. In the one that it left they might wait for
-/// long, and hold up those that are to come.
+/// Moves the schedule's unleased open executions to its new queue. In the old queue they might wait for a long time and
+/// block later runs.
 fn take_along(
     context: &mut Context<'_>,
     schedule: &Schedule,

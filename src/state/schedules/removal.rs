@@ -1,4 +1,4 @@
-//! The end of a schedule, by a person or by its own `keep_for`.
+//! Deletes a schedule on request, or automatically once it has been completed for `keep_for`.
 
 use super::{answer, disarm, load, store_status, target};
 use crate::almanac;
@@ -24,15 +24,15 @@ use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Weight of a deletion that cancels open executions. There may be 1,000, but a command heavier than the share of an entry that
-/// is kept for requests could wait for ever on a busy leader.
+/// Weight of a deletion that cancels open executions. There may be 1,000 of them, but a command heavier than the share
+/// of an entry reserved for requests could wait forever on a busy leader.
 const OPEN_WEIGHT: usize = 250;
 /// How often a completed schedule checks whether it is still managed.
 const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 
-/// Deletes a schedule and ends its buffered executions. Its history stays, and so do its other open executions unless
-/// `cancel_open` is set. One that was created by this very entry answers `Superseded`: a later schedule of the name would have
-/// the same incarnation.
+/// Deletes a schedule and cancels its buffered executions. Its history stays, as do its other open executions unless
+/// `cancel_open` is set. Deleting a schedule in the entry that created it is rejected with `Superseded`, because a
+/// recreated schedule would get the same incarnation.
 impl Apply for DeleteSchedule {
     fn weight(&self) -> usize {
         self.cancel_open.map_or(1, |_| OPEN_WEIGHT)
@@ -57,7 +57,7 @@ impl Apply for DeleteSchedule {
         }
         let mut open = status.open.clone();
         open.retain(|id| !status.buffered.contains(id));
-        // First the schedule, so that no cancellation starts a buffered execution or plans another occurrence.
+        // Delete the schedule first, so that no cancellation starts a buffered execution or plans another occurrence.
         erase(context, &schedule, status)?;
         context.audit(tenant, "schedule.delete", target(&self.tenant, &self.id))?;
         if let Some(mode) = self.cancel_open {
@@ -76,9 +76,9 @@ impl Apply for DeleteSchedule {
     }
 }
 
-/// Removes a completed schedule whose time to be kept has passed. No audit record: nobody asked for it now.
+/// Removes a completed schedule after its `keep_for` period. This is automatic, so it is not audited.
 ///
-/// A managed schedule stays. Otherwise an edit of its manifest would create it again, and run its past time again.
+/// A managed schedule stays. Otherwise an edit of its manifest would recreate it and repeat its past run.
 impl Apply for RemoveSchedule {
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         Some(self.tenant)
@@ -121,8 +121,8 @@ fn is_managed(context: &Context<'_>, schedule: &Schedule) -> Result<bool, Fault>
     Ok(Registry(&context.txn).resource(&name)?.is_some())
 }
 
-/// Removes every row of a schedule but its ledger: at most 3 and one for each earlier definition. Ends its buffered
-/// executions.
+/// Deletes a schedule's definition, status, timers and earlier definitions, and cancels its buffered executions. Its
+/// occurrence history stays.
 fn erase(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -142,7 +142,7 @@ fn erase(
         let key = keys::generation(tenant, id, schedule.incarnation, generation);
         context.delete(Family::Live, key);
     }
-    // Nobody would start what waits for the end of others.
+    // Without the schedule, nothing would ever start its buffered executions.
     for waiting in &status.buffered {
         let row = keys::execution(tenant, waiting);
         if let Some(execution) = context.get(Family::Live, &row)? {

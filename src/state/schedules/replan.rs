@@ -1,4 +1,5 @@
-//! New plans after a calendar or the zone data changed. Definition, generation and revision stay.
+//! Applies new plans to schedules after a calendar or the time zone data has changed. Their definition, generation and
+//! revision stay the same.
 
 use super::{arm, disarm, follow_anew, leads_on, load, seen, store_status};
 use crate::apply::{Apply, Verdict};
@@ -39,7 +40,7 @@ impl Apply for ReplanSchedules {
     }
 }
 
-/// Whether the schedule took the plan.
+/// Applies one schedule's new plan. Returns `false` if the plan is outdated or invalid.
 fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
     let Some((schedule, mut status)) = load(context, item.tenant, &item.id)? else {
         return Ok(false);
@@ -56,7 +57,8 @@ fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
         return Ok(false);
     }
     status.basis = item.basis;
-    // Also when the time stays: a firing that is under way is superseded now, and the leader must hear of the entry again.
+    // Reset the timer even if its time is unchanged. Any fire command in flight is now superseded, so the leader needs
+    // the due entry again.
     disarm(context, &schedule, &mut status);
     match &item.plan {
         None => arm(context, &schedule, &mut status),

@@ -1,4 +1,4 @@
-//! A schedule follows a correction of the clock. Callers: `state::apply`, for the leader.
+//! Adjusts a schedule's cursor and next occurrence after the cluster's clock has been corrected.
 
 use super::put::keep_former;
 use super::{disarm, follow, is_used_up, leads_on, load, seen, store, store_status};
@@ -38,7 +38,8 @@ impl Apply for RetimeSchedule {
             Some(_) => status.ran.clear(),
             None => status.ran.extend(status.unlisted_run()),
         }
-        // Its last time was skipped by the wrong clock, and is still to come.
+        // Reactivate a completed schedule if the wrong clock skipped its last occurrence, which is now in the future
+        // again.
         let has_future = self.plan.next.is_some() && !is_used_up(&schedule, &status);
         if has_future && matches!(status.state, ScheduleState::Completed { .. }) {
             status.state = ScheduleState::Active;
@@ -48,7 +49,7 @@ impl Apply for RetimeSchedule {
             (self.shift, &schedule.spec.rule.when)
         {
             keep_former(context, &schedule)?;
-            // No rule begins before 1970; a later point of the same grid does as well.
+            // An anchor must not be before 1970, so move it forward by whole intervals.
             let anchor = anchor.shifted(shift);
             let early = Timestamp::EPOCH.since(anchor).0;
             let anchor = anchor.plus(Millis(early.next_multiple_of(every.0.max(1))));

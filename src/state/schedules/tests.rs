@@ -1,4 +1,4 @@
-//! Definition, pause, resume and removal of schedules (semantics, sections 1.5, 3.6, 3.8 and 3.9).
+//! Tests creating, editing, pausing, resuming and removing schedules.
 
 use super::*;
 use crate::testkit::{
@@ -61,7 +61,7 @@ fn a_new_schedule_is_active_with_its_next_occurrence_in_the_due_index() {
     assert_eq!(world.state.counts[&(QueueNo::DEFAULT, TENANT)].schedules, 1);
 }
 
-/// The former definition makes the occurrence whose jittered due time lies ahead; the new rule begins at the edit.
+/// The old definition still creates an occurrence that jitter delayed past the edit. The new rule starts at the edit.
 #[test]
 fn an_edit_creates_what_the_former_rule_still_owes() {
     let mut world = with_schedule();
@@ -87,7 +87,7 @@ fn an_edit_creates_what_the_former_rule_still_owes() {
         (ExecutionState::Waiting, late.due_at)
     );
     assert_eq!(status.next.map(|next| next.nominal_at), Some(minute(5)));
-    // It is decided: nobody makes it once more.
+    // The occurrence is now decided, so another edit cannot create it again.
     put.spec.description = "once more".into();
     assert_eq!(world.put_seen(put), SUPERSEDED);
 }

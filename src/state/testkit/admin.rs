@@ -1,4 +1,4 @@
-//! Tenants, queues, keys and pauses in a [`World`].
+//! Adds methods for tenants, queues, concurrency keys and pauses to [`StateFixture`].
 
 use super::World;
 use punctual_base::ids::{QueueId, TenantId};
@@ -14,17 +14,15 @@ use punctual_model::policy::PauseInfo;
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
 
-/// A tenant's name.
 pub(crate) fn tenant_id(name: &str) -> TenantId {
     TenantId::new(name).expect("a tenant id")
 }
 
-/// A queue's name.
 pub(crate) fn queue_id(name: &str) -> QueueId {
     QueueId::new(name).expect("a queue id")
 }
 
-/// A pause by `ops`; apply sets its `since`.
+/// A pause by the user `ops`. The state machine sets its `since`.
 pub(crate) fn a_pause(until: Option<Timestamp>) -> PauseInfo {
     PauseInfo {
         by: "ops".into(),
@@ -40,7 +38,6 @@ impl World {
         self.one(Command::Admin(command))
     }
 
-    /// Puts a tenant.
     pub(crate) fn put_tenant(&mut self, name: &str, spec: TenantSpec, expect: Expect) -> Outcome {
         self.admin(AdminCommand::PutTenant(PutTenant {
             tenant: tenant_id(name),
@@ -49,7 +46,6 @@ impl World {
         }))
     }
 
-    /// Puts a queue.
     pub(crate) fn put_queue(&mut self, queue: QueueId, spec: QueueSpec, expect: Expect) -> Outcome {
         self.admin(AdminCommand::PutQueue(PutQueue {
             queue,
@@ -58,12 +54,11 @@ impl World {
         }))
     }
 
-    /// Sets or removes a brake.
+    /// Sets or removes a circuit breaker.
     pub(crate) fn put_brake(&mut self, scope: BrakeScope, spec: Option<BrakeSpec>) -> Outcome {
         self.one(PutBrake { scope, spec }.into())
     }
 
-    /// Deletes a queue.
     pub(crate) fn delete_queue(&mut self, name: &str) -> Outcome {
         self.admin(AdminCommand::DeleteQueue(DeleteQueue {
             queue: queue_id(name),
@@ -81,7 +76,7 @@ impl World {
         }))
     }
 
-    /// Sets or lifts a pause.
+    /// Raises the cluster's feature level.
     pub(crate) fn raise_level(&mut self, to: u16) -> Outcome {
         self.admin(AdminCommand::RaiseLevel(RaiseLevel { to, cluster_id: 1 }))
     }

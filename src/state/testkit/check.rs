@@ -1,6 +1,5 @@
-//! Invariants that [`crate::verify`] does not know, because they concern memory, a promise of apply, or several entries.
-//!
-//! Callers: [`super::World::apply`], the reference tests. A broken one fails the test with its own words.
+//! Checks invariants in tests after each entry. It runs [`crate::verify`], and adds checks of the in-memory state, of
+//! the state machine's guarantees, and of changes between entries.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +12,12 @@ use punctual_model::execution::{
 };
 use punctual_store::{Family, View, keys, value};
 
-/// What earlier entries showed, to compare later ones with.
+/// Values recorded from earlier entries, for comparison with later ones.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
-    /// Largest token seen by execution.
+    /// The largest fencing token seen for each execution.
     tokens: BTreeMap<(TenantNo, ExecutionId), u64>,
-    /// Final rows: they never change, except that a replay is noted.
+    /// The rows of finished executions, which must not change except to record a replay.
     finals: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -29,7 +28,7 @@ pub(super) fn holds(world: &mut World) {
     finals_stay(world);
 }
 
-/// Checks one state: its memory and its store.
+/// Asserts that the in-memory state matches the store, and that both satisfy all invariants.
 pub(crate) fn is_sound(state: &Resident, store: &dyn View) {
     let loaded = Resident::load(store).expect("the store loads");
     assert_eq!(*state, loaded, "memory equals what the store would load");
@@ -43,7 +42,7 @@ pub(crate) fn is_sound(state: &Resident, store: &dyn View) {
     attempts_are_bounded(state, &executions);
 }
 
-/// What is parked has a full key in front of it: leases plus offered executions fill its limit.
+/// Asserts that executions are parked only at keys whose slots are all taken by leased or ready executions.
 fn keys_are_full_or_empty_of_parked(state: &Resident, executions: &[Execution]) {
     let mut offered: BTreeMap<(TenantNo, String), (u64, u64)> = BTreeMap::new();
     for e in executions {
@@ -67,7 +66,8 @@ fn keys_are_full_or_empty_of_parked(state: &Resident, executions: &[Execution]) 
             key.reserved == 0 || state.key_leased.contains_key(&name),
             "reserved at {name:?}"
         );
-        // Where work takes several slots, the leader fills what apply leaves free.
+        // Jobs that take several slots are exempt, because the leader fills the slots that the state machine leaves
+        // free.
         if parked > 0 && name.1 != "weighted" {
             let limit = key.max_leased.expect("only a limit parks");
             assert!(
@@ -94,8 +94,8 @@ fn attempts_are_bounded(state: &Resident, executions: &[Execution]) {
     }
 }
 
-/// A lease of this entry has a larger token than any before it on the execution; one of an earlier
-/// entry keeps its own.
+/// Asserts that a new lease's fencing token exceeds the execution's earlier ones, and that existing leases keep their
+/// tokens.
 fn tokens_grow(world: &mut World) {
     let token_now = crate::replica::token_of(&world.state);
     for lease in world.state.leases.values() {
@@ -112,7 +112,7 @@ fn tokens_grow(world: &mut World) {
 
 fn finals_stay(world: &mut World) {
     let mut found = rows(&world.store, Family::History, &[]);
-    // class u8, bucket u32, tenant u32, tag.
+    // The key starts with the class (u8), bucket (u32) and tenant (u32), so the tag is byte 9.
     found.retain(|key, _| key.get(9) == Some(&keys::FINAL));
     let but_for_its_replay = |bytes: &[u8]| FinalExecution {
         replayed_as: None,

@@ -1,4 +1,4 @@
-//! Batches, chains and hosts in a [`World`].
+//! Adds methods for batches, chains and hosts to [`StateFixture`].
 
 use super::{
     START, TENANT, World, a_put, by_anyone, create, minute, plan, submission, submit_command,
@@ -69,14 +69,14 @@ fn id_in(outcome: Outcome) -> ExecutionId {
 }
 
 impl World {
-    /// At the newest feature level.
+    /// Creates a fixture at the newest feature level.
     pub(crate) fn with_groups() -> Self {
         let mut world = Self::new();
         world.raise_level(punctual_base::record::LEVEL);
         world
     }
 
-    /// Takes the steps that are due, until none is.
+    /// Processes due timers repeatedly until none is left.
     pub(crate) fn settle(&mut self) {
         let is_settled = (0..100).any(|_| self.process_due() == 0);
         assert!(is_settled, "steps keep coming");

@@ -1,4 +1,5 @@
-//! What apply costs on this machine: figures, not checks. `scripts/bench --layers` prints them.
+//! Measures the state machine's CPU time per execution, without asserting anything. `scripts/bench --layers` prints the
+//! results.
 
 #![allow(
     clippy::cast_precision_loss,

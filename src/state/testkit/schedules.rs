@@ -1,4 +1,4 @@
-//! Schedules in a [`World`]: what the leader and the actions would propose.
+//! Adds methods to [`StateFixture`] that build and apply schedule commands, as the leader and the API would.
 
 use super::{START, TENANT, World, template};
 use crate::resident::read;
@@ -23,7 +23,7 @@ pub(crate) const fn minute(n: u64) -> Timestamp {
     START.plus(Millis::minutes(n))
 }
 
-/// Everything up to `cursor` is decided; `next` comes next, without jitter.
+/// Builds a plan with this cursor and next occurrence, without jitter.
 pub(crate) fn plan(cursor: Timestamp, next: Option<Timestamp>) -> Plan {
     Plan {
         cursor,
@@ -39,7 +39,7 @@ fn planned(nominal_at: Timestamp) -> Planned {
     }
 }
 
-/// Create the occurrence of `nominal_at`.
+/// Builds a step that creates the occurrence at `nominal_at`.
 pub(crate) fn create(nominal_at: Timestamp) -> Step {
     Step::Create {
         planned: planned(nominal_at),
@@ -47,7 +47,7 @@ pub(crate) fn create(nominal_at: Timestamp) -> Step {
     }
 }
 
-/// `count` nominal times were skipped.
+/// Builds a record of `count` skipped scheduled times.
 pub(crate) fn skip(from: Timestamp, to: Timestamp, count: u64, reason: SkipReason) -> SkipRecord {
     SkipRecord {
         from,
@@ -61,7 +61,8 @@ pub(crate) fn skip(from: Timestamp, to: Timestamp, count: u64, reason: SkipReaso
     }
 }
 
-/// A schedule of tenant and queue `default`, every minute, planned from the start of the test, that nobody has seen.
+/// Builds a command that creates a schedule in the `default` tenant and queue, firing every minute from the start of
+/// the test.
 pub(crate) fn a_put(id: &str) -> PutSchedule {
     let every = When::Every {
         every: Millis::minutes(1),
@@ -94,18 +95,18 @@ impl World {
         row.expect("reads").zip(status.expect("reads"))
     }
 
-    /// A schedule of tenant `default` that must be there.
+    /// Reads a schedule of tenant `default`, and panics if there is none.
     pub(crate) fn schedule(&self, id: &str) -> (Schedule, ScheduleStatus) {
         self.find_schedule(id)
             .unwrap_or_else(|| panic!("there is no schedule {id}"))
     }
 
-    /// The status of a schedule that must be there.
+    /// Reads a schedule's status, and panics if there is none.
     pub(crate) fn status(&self, id: &str) -> ScheduleStatus {
         self.schedule(id).1
     }
 
-    /// What a planner reads of it now.
+    /// Returns the schedule's current versions and cursor, as a planner would read them.
     pub(crate) fn seen(&self, id: &str) -> Seen {
         let (schedule, status) = self.schedule(id);
         Seen {
@@ -116,7 +117,7 @@ impl World {
         }
     }
 
-    /// Puts a schedule, having seen what is there.
+    /// Creates or replaces a schedule, with `seen` set to its current state.
     pub(crate) fn put_seen(&mut self, mut put: PutSchedule) -> Outcome {
         put.seen = self
             .find_schedule(put.id.as_str())
@@ -124,13 +125,13 @@ impl World {
         self.one(Command::Schedule(ScheduleCommand::Put(Box::new(put))))
     }
 
-    /// Fires, having seen what is there.
+    /// Fires a schedule, with `seen` set to its current state.
     pub(crate) fn fire(&mut self, id: &str, steps: Vec<Step>, plan: Plan) -> Outcome {
         let seen = self.seen(id);
         self.fire_seen(id, seen, steps, plan)
     }
 
-    /// Fires with what the leader read.
+    /// Fires a schedule with an explicit `seen`, which may be outdated.
     pub(crate) fn fire_seen(
         &mut self,
         id: &str,
@@ -148,7 +149,7 @@ impl World {
         })))
     }
 
-    /// Fires and answers the executions created.
+    /// Fires a schedule and returns the executions created.
     pub(crate) fn fired(&mut self, id: &str, steps: Vec<Step>, plan: Plan) -> Vec<ExecutionId> {
         match self.fire(id, steps, plan) {
             Outcome::Fired { created, .. } => created,
@@ -156,7 +157,6 @@ impl World {
         }
     }
 
-    /// Pauses a schedule.
     pub(crate) fn pause(&mut self, id: &str, until: Option<Timestamp>) -> Outcome {
         self.one(Command::Schedule(ScheduleCommand::Pause(PauseSchedule {
             tenant: TenantId::default_tenant(),
@@ -166,13 +166,13 @@ impl World {
         })))
     }
 
-    /// Resumes a schedule, having seen what is there.
+    /// Resumes a schedule, with `seen` set to its current state.
     pub(crate) fn resume(&mut self, id: &str, steps: Vec<Step>, plan: Plan) -> Outcome {
         let command = self.a_resume(id, steps, plan);
         self.one(command)
     }
 
-    /// A resume that has seen what is there.
+    /// Builds a resume command, with `seen` set to the schedule's current state.
     pub(crate) fn a_resume(&self, id: &str, steps: Vec<Step>, plan: Plan) -> Command {
         Command::Schedule(ScheduleCommand::Resume(ResumeSchedule {
             tenant: TenantId::default_tenant(),
@@ -184,7 +184,6 @@ impl World {
         }))
     }
 
-    /// Deletes a schedule.
     pub(crate) fn delete_schedule(&mut self, id: &str) -> Outcome {
         self.one(Command::Schedule(ScheduleCommand::Delete(DeleteSchedule {
             tenant: TenantId::default_tenant(),
@@ -194,13 +193,13 @@ impl World {
         })))
     }
 
-    /// Fires by hand, with the schedule's own policies and payload.
+    /// Triggers a schedule manually, with its own policies and payload.
     pub(crate) fn trigger(&mut self, id: &str) -> Outcome {
         let command = Self::a_trigger(id);
         self.one(Command::Schedule(ScheduleCommand::Trigger(command)))
     }
 
-    /// A trigger without a wish.
+    /// Builds a trigger command without overrides.
     pub(crate) fn a_trigger(id: &str) -> TriggerSchedule {
         TriggerSchedule {
             tenant: TenantId::default_tenant(),
@@ -211,7 +210,7 @@ impl World {
         }
     }
 
-    /// The skip records of the ledger, over all schedules, oldest bucket first.
+    /// Returns the skip records of all schedules, oldest bucket first.
     pub(crate) fn skips(&self) -> Vec<SkipRecord> {
         let tagged = |key: &[u8]| key.get(9) == Some(&keys::LEDGER);
         let rows = self.rows(Family::History, &[]).into_iter();

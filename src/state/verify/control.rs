@@ -1,4 +1,4 @@
-//! Rows of the control plane: a resource and its index entries name each other, and so do a plan and its parts.
+//! Verifies the control plane's rows: each resource must match its index entries, and each plan its parts.
 
 use super::{Check, row_name};
 use crate::control::Registry;
@@ -10,7 +10,7 @@ use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Re
 use punctual_store::keys::control as keys;
 use punctual_store::{Family, value};
 
-/// First bytes of their keys.
+/// The first key byte of each kind of control plane row.
 pub(super) const TAGS: [u8; 11] = [
     keys::PROVIDER,
     keys::RECONCILIATION,
@@ -102,7 +102,7 @@ impl Check<'_> {
                     .plan(&id)?
                     .is_some_and(|plan| key < keys::part(&id, plan.parts_stored).as_slice()))
             }
-            // The singleton sorts behind the resources.
+            // The state row sorts after the resources, so they have all been counted by now.
             keys::STATE => Ok(value::decode::<ControlState>(bytes)?.resource_count
                 == self.report.checked.get(COUNTED).copied().unwrap_or(0)),
             _ => is_linked_at_provider(registry, key, bytes),
@@ -124,7 +124,7 @@ fn is_linked_at_provider(registry: Registry<'_>, key: &[u8], bytes: &[u8]) -> Re
                 .external(&row.site.desired)?
                 .and_then(|entry| entry.resource);
             let is_newest = |spec: ResourceSpec| {
-                // A job may be disabled as it was found.
+                // During a deletion, the job may be disabled with its observed definition instead of the desired one.
                 let goes = row.operation.action == punctual_model::control::ChangeAction::Delete;
                 spec.version == row.operation.resource_version
                     && (goes || spec.desired == row.site.desired)

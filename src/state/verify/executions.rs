@@ -1,4 +1,4 @@
-//! Open executions and live leases.
+//! Verifies open executions and live leases.
 
 use super::schedules::{alarm_entry, due_entry};
 use super::{Check, row_name};
@@ -13,7 +13,7 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// The due entry that an open execution's row calls for.
+/// Returns the due index entry that an open execution should have.
 pub(super) fn due_of(execution: &Execution) -> Option<DueEntry> {
     let kind = match execution.state {
         ExecutionState::Ready => DueKind::StartDeadline,
@@ -27,7 +27,7 @@ pub(super) fn due_of(execution: &Execution) -> Option<DueEntry> {
     })
 }
 
-/// The key of the line that a ready execution's row says it is in.
+/// Returns the key that a ready execution should have in its ready queue or parked list.
 pub(super) fn line_of(execution: &Execution) -> Option<Vec<u8>> {
     let at = execution.line_at?;
     let (tenant, priority, id) = (execution.tenant, execution.template.priority, &execution.id);
@@ -43,7 +43,7 @@ fn name(execution: &Execution) -> String {
 }
 
 impl Check<'_> {
-    /// Every row of the live family.
+    /// Verifies every row of the `live` column family.
     pub(super) fn live(&mut self) -> Result<(), Fault> {
         self.each(Family::Live, |check, key, bytes| {
             let family = Family::Live;
@@ -104,7 +104,7 @@ impl Check<'_> {
         self.is_known(execution)
     }
 
-    /// A leased one waits for nothing else: its lease's deadline is its next event.
+    /// Checks that a leased execution has no timer and is in no queue.
     fn leased(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
         let line = (execution.queue, execution.tenant);
@@ -129,7 +129,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// One that is not leased is in exactly one line, or in the due index.
+    /// Checks that an unleased execution is in a ready queue, a parked list or the due index, as its state requires.
     fn waits_somewhere(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
         let counts = self
@@ -187,7 +187,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// One that may not run yet does not, and those that it waits for will tell it.
+    /// Checks that an execution with unmet dependencies is waiting, and that each dependency lists it as a dependent.
     fn dependencies(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
         if execution.verdict() != Verdict::Met && execution.state != ExecutionState::Waiting {
@@ -255,7 +255,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A schedule of the same incarnation holds it open.
+    /// Checks that the execution's schedule, if it still exists, lists the execution as open.
     fn is_known(&mut self, execution: &Execution) -> Result<(), Fault> {
         let Some(occurrence) = execution.run_of() else {
             return Ok(());
@@ -320,7 +320,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Whether the owner of a due entry calls for exactly this one.
+    /// Whether the object that a due entry names refers to exactly this entry.
     pub(super) fn is_wanted(&mut self, entry: &DueEntry) -> Result<bool, Fault> {
         let tenant: TenantNo = entry.tenant;
         match entry.kind {

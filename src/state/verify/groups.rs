@@ -1,4 +1,4 @@
-//! Batches with their members, chains, and hosts.
+//! Verifies batches and their members, chained schedules, and hosts.
 
 use super::{Check, row_name};
 use punctual_base::fault::Fault;
@@ -11,7 +11,7 @@ use punctual_model::host::Host;
 use punctual_model::schedule::Schedule;
 use punctual_store::{Family, keys};
 
-/// The first bytes of their keys in `live`.
+/// The first key byte of each kind of batch, join and host row in `live`.
 pub(super) const TAGS: [u8; 6] = [
     keys::BATCH,
     keys::BLOCKED_BATCH,
@@ -22,7 +22,7 @@ pub(super) const TAGS: [u8; 6] = [
 ];
 
 impl Check<'_> {
-    /// A row whose key begins with one of [`TAGS`].
+    /// Verifies a row whose key begins with one of [`TAGS`].
     pub(super) fn group_row(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
         let name = || row_name(Family::Live, key);
         let Some((&tag, rest)) = key.split_first() else {
@@ -59,7 +59,7 @@ impl Check<'_> {
                 Ok(())
             }
             _ => {
-                // After the tenant comes the batch's id, which a zero byte ends in a member's key.
+                // The batch's id follows the tenant. In a member's key, a zero byte ends the id.
                 let end = rest.iter().skip(4).position(|byte| *byte == 0);
                 let owner = end.and_then(|end| rest.get(..4 + end)).unwrap_or(rest);
                 if self

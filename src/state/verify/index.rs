@@ -1,4 +1,4 @@
-//! Lines and the due index: nothing in them without an owner.
+//! Verifies that every entry in the ready queues, parked lists and due index belongs to an object.
 
 use super::executions::line_of;
 use super::{Check, row_name};
@@ -10,7 +10,7 @@ use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::{Family, due, keys};
 
 impl Check<'_> {
-    /// Every row of a line belongs to a ready execution that is not leased and says that it is there.
+    /// Checks that each entry in a ready queue or parked list matches a ready, unleased execution.
     pub(super) fn lines(&mut self) -> Result<(), Fault> {
         self.each(Family::Lines, |check, key, bytes| {
             let is_ready = key.first() == Some(&keys::READY);
@@ -40,7 +40,7 @@ impl Check<'_> {
         })
     }
 
-    /// Every entry at or above its watermark is the one that its owner calls for.
+    /// Checks that each due entry at or above its watermark is the one that its object refers to.
     pub(super) fn due_index(&mut self) -> Result<(), Fault> {
         for level in Level::ALL {
             let from = self.resident.cluster.due_from.get(level.index()).copied();
@@ -68,7 +68,8 @@ impl Check<'_> {
     }
 }
 
-/// Tenant and execution of a place in a line: `R queue tenant order` or `P tenant name 0 order`.
+/// Parses the tenant and execution id from a ready key (`R queue tenant order`) or a parked key
+/// (`P tenant name 0 order`).
 fn owner_of_line(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
     let (tag, rest) = key.split_first()?;
     let (first, rest) = rest.split_at_checked(4)?;

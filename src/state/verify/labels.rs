@@ -1,4 +1,4 @@
-//! The label index: no entry without its execution, and no execution missing from a ready index.
+//! Verifies the label index: every entry has an execution, and no execution is missing from a fully built index.
 
 use super::{Check, row_name};
 use crate::history::Place;
@@ -12,7 +12,7 @@ use punctual_store::Family;
 use punctual_store::keys::{self, HistoryKey};
 
 impl Check<'_> {
-    /// Checks that an execution has its entries. `key` is its own key in `family`.
+    /// Checks that an execution has its label index entries. `key` is the execution's key in `family`.
     pub(super) fn is_indexed(
         &mut self,
         (family, key): (Family, &[u8]),
@@ -32,7 +32,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Checks that an entry belongs to an execution.
+    /// Checks that a label index entry belongs to an execution.
     pub(super) fn label_entry(&mut self, in_family: Family, key: &[u8]) -> Result<(), Fault> {
         self.count("label index entries");
         let mut belongs = false;
@@ -58,7 +58,7 @@ impl Check<'_> {
     }
 }
 
-/// The place, the tenant and the rest of a key of `live` or `history`.
+/// Splits a `live` or `history` key into its history bucket (if any), tenant and remainder.
 fn parts(family: Family, key: &[u8]) -> Option<(Option<Place>, TenantNo, &[u8])> {
     if family == Family::History {
         let found = HistoryKey::read(key)?;

@@ -1,4 +1,4 @@
-//! Every chunk of a log can be read, and will be deleted one day.
+//! Verifies that every chunk of a job's log is readable, and will eventually be deleted.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_store::{Family, keys};
 
 impl Check<'_> {
-    /// Holds the ids of all finished executions with logs in memory, because their expiry rows are sorted by time.
+    /// Checks all log chunks. It loads all expiry rows into memory first, because they are sorted by time rather than
+    /// by execution.
     pub(super) fn logs(&mut self) -> Result<(), Fault> {
         let mut expiring = BTreeSet::new();
         self.each_with(Family::Body, &[keys::LOG_EXPIRY], |check, key, bytes| {
@@ -69,7 +70,7 @@ impl Check<'_> {
     }
 }
 
-/// Tenant, execution and fencing token of the key `L tenant id 0 token end`.
+/// Parses the tenant, execution id and fencing token from a log chunk's key: `L tenant id 0 token end`.
 fn owner_of(key: &[u8]) -> Option<(TenantNo, ExecutionId, u64)> {
     let (tenant, rest) = key.get(1..)?.split_first_chunk()?;
     let (rest, _end) = rest.split_last_chunk::<8>()?;

@@ -1,4 +1,4 @@
-//! Bodies, unique keys, pointers, idempotency answers and history.
+//! Verifies stored payloads, unique keys, the index of client-chosen ids, idempotency records and history.
 
 use super::{Check, row_name};
 use crate::audit;
@@ -16,18 +16,18 @@ use punctual_model::history::{
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
-/// Bytes of a history key before its tag: class, bucket, tenant.
+/// Length of a history key's prefix (retention class, bucket and tenant), which precedes its tag.
 const HISTORY_PREFIX: usize = 1 + 4 + 4;
 
 impl Check<'_> {
-    /// A body belongs to an open execution that says so.
+    /// Checks that each separately stored payload belongs to an open execution whose payload is not inline.
     pub(super) fn bodies(&mut self) -> Result<(), Fault> {
         self.each(Family::Body, |check, key, _| {
             if matches!(key.first(), Some(&(keys::LOG_CHUNK | keys::LOG_EXPIRY))) {
                 return Ok(());
             }
             check.count("bodies");
-            // Bodies and executions have the same key.
+            // A payload has the same key as its execution.
             let row: Option<Execution> = check.read(Family::Live, key)?;
             if row.is_none_or(|row| row.payload == StoredPayload::Inline) {
                 check.problem(
@@ -114,7 +114,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A final execution is final, and the pointer of a chosen id leads to it.
+    /// Checks that an execution in the history has finished, and that the id index points to it if its id is
+    /// client-chosen.
     fn final_execution(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
         self.count("final executions");
         let Some(row) = self.decode::<FinalExecution>(Family::History, key, bytes)? else {
@@ -181,7 +182,7 @@ impl Check<'_> {
         }
     }
 
-    /// Every kept row of history decodes and has its place.
+    /// Checks that every unexpired history row has a known type and valid content.
     pub(super) fn history(&mut self) -> Result<(), Fault> {
         self.each(Family::History, |check, key, bytes| {
             let class = RetentionClass(key.first().copied().unwrap_or(u8::MAX));
@@ -229,7 +230,7 @@ fn number(key: &[u8], at: usize) -> u32 {
     bytes.map_or(0, u32::from_be_bytes)
 }
 
-/// Tenant and execution of a pointer's key: `X id 0 tenant`.
+/// Parses the tenant and execution id from a key in the index of client-chosen ids: `X id 0 tenant`.
 fn owner_of_pointer(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
     let (name, tenant) = key.split_at_checked(key.len().checked_sub(4)?)?;
     let id = name.strip_suffix(&[0])?.get(1..)?;

@@ -1,4 +1,4 @@
-//! Schedules, their status and their earlier definitions.
+//! Verifies schedules, their status rows and their earlier definitions.
 
 use super::Check;
 use punctual_base::fault::Fault;
@@ -11,7 +11,7 @@ use punctual_model::schedule::{
 };
 use punctual_store::{Family, keys};
 
-/// The entry that a schedule's status calls for.
+/// The due index entry that a schedule must have, given its status.
 pub(super) fn due_entry(
     schedule: (TenantNo, &ScheduleId),
     status: &ScheduleStatus,
@@ -29,7 +29,7 @@ pub(super) fn due_entry(
     })
 }
 
-/// The entry of its alarm.
+/// The due index entry for a schedule's `not_succeeded_within` timer, if that is set.
 pub(super) fn alarm_entry(
     schedule: (TenantNo, &ScheduleId),
     status: &ScheduleStatus,
@@ -44,7 +44,7 @@ pub(super) fn alarm_entry(
 }
 
 impl Check<'_> {
-    /// The row of a schedule's definition, with its status.
+    /// Checks a schedule's definition row and its status row.
     pub(super) fn schedule(&mut self, key: &[u8], schedule: &Schedule) -> Result<(), Fault> {
         self.count("schedules");
         self.is_listed_as_follower(schedule);
@@ -97,7 +97,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Each calendar counts the schedules that were found to name it.
+    /// Checks each calendar's usage counter against the number of schedules that refer to it.
     pub(super) fn calendars(&mut self) -> Result<(), Fault> {
         let resident = self.resident;
         for row in resident
@@ -126,7 +126,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Exactly the one due entry that its state calls for.
+    /// Checks that a schedule's next occurrence and due index entries match its state.
     fn next_event(&mut self, schedule: &Schedule, status: &ScheduleStatus) -> Result<(), Fault> {
         let (tenant, id) = (schedule.tenant, &schedule.id);
         let name = || format!("schedule {}/{id}", tenant.0);
@@ -189,7 +189,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// An execution that the schedule holds open is open and is its own.
+    /// Checks that an execution in the schedule's open list is open and belongs to that schedule.
     fn knows(&mut self, schedule: &Schedule, id: &ExecutionId) -> Result<(), Fault> {
         let tenant = schedule.tenant;
         let row: Option<Execution> = self.read(Family::Live, &keys::execution(tenant, id))?;
@@ -206,7 +206,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A status row has a definition. `rest` is the key without its tag.
+    /// Checks that a status row has a matching schedule definition.
     pub(super) fn status(&mut self, key: &[u8]) -> Result<(), Fault> {
         let definition = [&[keys::SCHEDULE], key.get(1..).unwrap_or_default()].concat();
         if self.view.get(Family::Live, &definition)?.is_none() {
@@ -218,7 +218,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// An earlier definition belongs to a schedule of that incarnation and is one of the last.
+    /// Checks that an earlier definition belongs to the schedule's current incarnation, and is recent enough to be
+    /// kept.
     pub(super) fn generation(&mut self, key: &[u8], former: &Schedule) -> Result<(), Fault> {
         self.count("earlier definitions");
         let (tenant, id) = (former.tenant, &former.id);

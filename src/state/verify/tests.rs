@@ -1,4 +1,4 @@
-//! What apply makes is sound, and any row that is missing or too many is noticed.
+//! Tests that verification accepts the state machine's own output, and detects missing and orphaned rows.
 
 use super::*;
 use crate::testkit::{START, World, a_put, complete, create, fail, minute, plan, submission};
@@ -8,7 +8,7 @@ use punctual_model::command::executions::{OnConflict, UniqueKey};
 use punctual_model::execution::INLINE_PAYLOAD_MAX;
 use punctual_store::{StateStore, WriteBatch};
 
-/// One of everything that can be stored, at minute 1.
+/// Builds a state with schedules and executions in many different states. Its clock is at minute 1.
 fn a_full_world() -> World {
     let mut world = World::new();
     for id in ["active", "paused", "timed", "busy"] {
@@ -104,7 +104,7 @@ fn an_empty_state_is_sound() {
     assert_eq!(problems(&World::new()), Vec::<String>::new());
 }
 
-/// Removing any one row that something else relies on is noticed.
+/// Verification detects the removal of any row that another row depends on.
 #[test]
 fn a_missing_row_is_noticed_whatever_it_is() {
     let world = a_full_world();
@@ -113,7 +113,7 @@ fn a_missing_row_is_noticed_whatever_it_is() {
             let tag = key.first().copied().unwrap_or(0);
             let is_alone = match family {
                 Family::Meta => !matches!(tag, keys::USAGE | keys::COUNTS | keys::KEY_STATE),
-                // An earlier definition, or history, is missed by nobody but its reader.
+                // No other row refers to earlier definitions or to most history rows, so their removal is undetectable.
                 Family::Live => tag == keys::GENERATION,
                 Family::History => key.get(9) != Some(&keys::FINAL),
                 _ => false,
@@ -134,7 +134,7 @@ fn a_missing_row_is_noticed_whatever_it_is() {
     assert_eq!(problems(&world), Vec::<String>::new());
 }
 
-/// A copy of any row under a key that nobody calls for is noticed.
+/// Verification detects a copy of a row under a key that nothing refers to.
 #[test]
 fn an_orphan_row_is_noticed_whatever_it_is() {
     let world = a_full_world();
@@ -151,7 +151,7 @@ fn an_orphan_row_is_noticed_whatever_it_is() {
             }
             let mut orphan = key.clone();
             match family {
-                // Numbers of a tenant that does not exist.
+                // Make the counters belong to a tenant that does not exist.
                 Family::Meta => *orphan.last_mut().expect("a byte") = 77,
                 _ => orphan.push(b'z'),
             }

@@ -1,4 +1,4 @@
-//! Limits that change, and how many there may be.
+//! Tests changes of rate limits, and the maximum number of concurrency keys with limits.
 
 use super::*;
 use crate::apply::apply_batch;
@@ -50,7 +50,7 @@ fn a_changed_rate_of_a_key_or_a_tenant_owes_nothing_to_the_former_one() {
 #[test]
 fn keys_with_limits_are_bounded() {
     let mut world = World::new();
-    // In memory only: a recount of so many rows after each entry would take seconds.
+    // Add the keys in memory only, because verifying this many stored rows after each entry would take seconds.
     let others = (1..KEYS.max).map(|n| ((TENANT, n.to_string()), KeyState::default()));
     world.state.keys.extend(others);
     let put = |key: &str| by_anyone(a_key(key.into(), None).into(), None);

@@ -1,4 +1,4 @@
-//! Tokens through apply.
+//! Tests the commands that create and revoke API tokens and record their use.
 
 use super::{CHILDREN_MAX, FORGET_MAX};
 use crate::testkit::World;

@@ -1,4 +1,4 @@
-//! The set of hosts, and runs on every host.
+//! Tests the list of known hosts, and schedules that run on every host.
 
 mod crossing;
 
@@ -28,7 +28,7 @@ fn note(world: &mut World, workers: Vec<HostWorker>) -> Outcome {
     )
 }
 
-/// The hosts `a`, `b` and `c`, and a schedule `s` that runs on each and notifies of failures.
+/// Sets up the hosts `a`, `b` and `c`, and a schedule `s` that runs on each host and notifies on failure.
 fn fleet(each: EachHost) -> World {
     fleet_at(punctual_base::record::LEVEL, each)
 }

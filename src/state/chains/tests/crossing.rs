@@ -1,4 +1,5 @@
-//! Chains that meet edits, pauses, late parents and backfills, and the options for windows and upstream failures.
+//! Tests how chains interact with edits, pauses, late parents and backfills. Also tests time windows and upstream
+//! failures.
 
 use super::*;
 use crate::testkit::{a_host, create, queue_id};
@@ -58,7 +59,7 @@ fn catch_up(world: &mut World, id: &str, n: u64) {
     );
 }
 
-/// The schedules whose runs the only open execution of `id` follows.
+/// Returns the names of the parent schedules recorded in the only open execution of `id`.
 fn followed(world: &mut World, id: &str) -> Vec<String> {
     let run = only_run(world, id);
     let parents = world.must_open(&run).links.expect("links").parents;
@@ -79,7 +80,7 @@ fn an_edit_keeps_the_time_that_is_under_way_upstream() {
 
 #[test]
 fn new_parents_decide_the_time_under_way_by_their_recorded_runs() {
-    // The parents after the edit, and how far the chain has got before it.
+    // Each case lists the parents after the edit, and the schedules that have run before it.
     let cases: [(&[&str], &[&str]); 4] = [
         (&["b", "a"], &["a"]),
         (&["a"], &[]),
@@ -299,7 +300,7 @@ fn one_replay_within_a_window_revives_every_run_that_it_feeds() {
     assert_eq!(ledger(&world, "c"), ["4 parent_missing"]);
 }
 
-/// `a`, `b` and `c` run in turn. `alert` and `tidy` follow `c`, and count what happened above it.
+/// Creates the chain `a`, `b`, `c`. The schedules `alert` and `tidy` follow `c`, and also consider its upstream runs.
 fn watched() -> World {
     let mut world = chain(&[("a", &[]), ("b", &["a"]), ("c", &["b"])]);
     for (id, run_if) in [("alert", RunIf::Failed), ("tidy", RunIf::Ended)] {

@@ -1,5 +1,5 @@
-//! What follows from a worker's report. In order: the answer to its call, what the observation resolves, whether the step is
-//! done, and the gates in front of the next call.
+//! Processes a provider worker's report. It records the provider's response, resolves unknown outcomes from the
+//! observed job, checks whether the step is complete, and decides whether the next request may be sent.
 
 use super::Machine;
 use crate::desired::drift;
@@ -15,21 +15,22 @@ use punctual_model::provider::{
     SentMutation, StepKind, StepPurpose, StepStatus,
 };
 
-/// Only so many setbacks of a step count for the provider's brake: one bad resource does not engage it.
+/// Maximum number of a step's failures that count towards the provider's circuit breaker, so that one bad resource
+/// cannot engage it.
 const BLAMED: u32 = 3;
-/// A write that arrives and does not help is given up after so many.
+/// Number of attempts after which a step fails if the provider accepts the write but the job is still wrong.
 const FRUITLESS: u32 = 3;
-/// How far a provider's clock is believed to differ from ours.
+/// Assumed maximum difference between a provider's clock and ours.
 const SKEW: Millis = Millis::minutes(1);
 const AT_ONCE: Next = Next::Wait(Millis(1));
 
-/// A report, and what it is judged by.
+/// A worker's report on a step, with the state needed to process it.
 pub struct Attempt<'a> {
     pub seen: &'a StepObservation,
     pub aid: &'a StepAid,
-    /// Fencing token of its lease, which is live.
+    /// Fencing token of the worker's live lease.
     pub lease: u64,
-    /// The observation is no older.
+    /// When the lease was granted. The worker observed the job at or after this time.
     pub leased_at: Timestamp,
     /// Now, in calendar time.
     pub clock: Timestamp,
@@ -40,20 +41,21 @@ pub struct Attempt<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The worker makes the call that is on record.
+    /// The worker sends the recorded request to the provider.
     Send,
-    /// The caller does what the step asks of this scheduler's own schedule, and advances.
+    /// The caller performs the step on Punctual's own schedule, then advances the operation.
     Native,
-    /// The execution has done its part.
+    /// The step's execution ends successfully.
     Done,
     Wait(Millis),
-    /// As `Wait`, and counted against the provider.
+    /// Like `Wait`, but counts as a failure for the provider's circuit breaker.
     Retry(Millis),
     /// The execution becomes a dead letter.
     Dead,
 }
 
-/// A run that began after the cut moves it: that due time was the source's.
+/// Moves the cutover time forward to the source's last run if that is later, so that the target does not repeat the
+/// run.
 #[must_use]
 pub fn cut_after(
     cut: Option<Timestamp>,
@@ -79,7 +81,7 @@ impl Machine<'_> {
         self.row.operation.blocked = None;
         self.hear(attempt);
         let is_native = self.row.subject().address().is_none();
-        // With the source seen disabled, an outage there must not keep the schedule from running here.
+        // The source is known to be disabled, so an outage there must not stop the schedule from running in Punctual.
         if seen.error.is_some() && !(is_native && self.row.step() == Some(EnableTarget)) {
             return self.unreadable(attempt);
         }
@@ -129,11 +131,11 @@ impl Machine<'_> {
                     "the provider accepts the job, and then shows another or will not run it",
                 );
             }
-            // A repeat of the token would be answered without being carried out.
+            // Use a new idempotency token. The provider would acknowledge a repeated one without applying the request.
             self.raise_fence();
         }
         match seen.outcome {
-            // One call for each lease: the queue's rate is the provider's.
+            // Send only one request per lease, so that the queue's rate limit also limits requests to the provider.
             Some(_) => AT_ONCE,
             None => self
                 .gates(attempt, step)
@@ -163,7 +165,7 @@ impl Machine<'_> {
         attempt.provider.throttled_total += u64::from(outcome == SendOutcome::Throttled);
     }
 
-    /// From a quarter of a second to half a minute.
+    /// Returns the next exponential backoff delay, from 250 ms up to 32 seconds.
     fn back_off(&mut self) -> Millis {
         let setbacks = self.row.operation.setbacks;
         self.row.operation.setbacks = setbacks.saturating_add(1);
@@ -201,7 +203,8 @@ impl Machine<'_> {
         self.blame()
     }
 
-    /// Answers the call that the observation shows to have arrived, if there is one; an error ends the attempt.
+    /// Resolves the pending request from the observed job, and returns the request if it took effect. `Err` ends the
+    /// attempt with that action.
     fn resolve(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<SentMutation>, Next> {
         let (Some(sent), job) = (self.row.may_have_applied.clone(), attempt.seen.job.as_ref())
         else {
@@ -219,7 +222,7 @@ impl Machine<'_> {
                 .map_or(job.spec == *spec && job.enabled == *enabled, |fence| {
                     fence == sent.fence
                 }),
-            // A stale read may be older than the job.
+            // A missing job does not prove the deletion by itself, because a stale read may predate the job's creation.
             (None, None) => is_confirmed || is_settled,
             _ => false,
         };
@@ -248,7 +251,7 @@ impl Machine<'_> {
         self.unapplied(attempt, &sent).map(|()| None)
     }
 
-    /// What follows from a call that had no effect; an error ends the attempt.
+    /// Handles a request that had no effect. `Err` ends the attempt with that action.
     fn unapplied(&mut self, attempt: &Attempt<'_>, sent: &SentMutation) -> Result<(), Next> {
         let job = attempt.seen.job.as_ref();
         let what = format!("no effect observed, token {}", sent.token);
@@ -308,7 +311,7 @@ impl Machine<'_> {
         Next::Done
     }
 
-    /// Whether the job is enabled after `step`; `None`: it is gone.
+    /// Whether the job should be enabled after `step`, or `None` if it should be deleted.
     pub(super) fn goal(&self, step: StepKind) -> Option<bool> {
         match step {
             Put | EnableTarget | Soak => Some(drift::is_enabled(&self.row.site.desired)),
@@ -330,7 +333,8 @@ impl Machine<'_> {
             (None, Some(_)) => false,
             (Some(_), None) => step == Disable && !site.is_ours,
             (Some(enabled), Some(found)) => {
-                // Below the fence of an earlier call, that one could still overwrite it.
+                // If the job's fencing number is below that of a request already sent, that request could still
+                // overwrite the job.
                 found.fence.is_none_or(|fence| fence >= site.fenced)
                     && (arrived.is_some() || !site.takes_over)
                     && drift::difference(&site.desired, enabled, job).is_none()
@@ -354,7 +358,7 @@ impl Machine<'_> {
                     .changed_at
                     .filter(|at| (sent_at.minus(SKEW)..=clock.plus(SKEW)).contains(at))
                     .unwrap_or(clock);
-                // A history tells exactly what has run since the call.
+                // If the provider reports run times, they show exactly which runs started after the request.
                 let cut = job.last_run_at.map_or(stopped, |_| stopped.min(sent_at));
                 operation.cut_at = cut_after(Some(cut), Some(job), clock);
             }
@@ -377,7 +381,8 @@ impl Machine<'_> {
         Next::Done
     }
 
-    /// A new job whose runs fail undoes its move, and one that has yet to succeed extends the soak.
+    /// Checks a moved job during its trial (soak) period. A failed run undoes the move, and the period is extended
+    /// until a run succeeds.
     fn prolong_soak(&mut self, attempt: &Attempt<'_>, step: StepKind) -> Option<Next> {
         let job = attempt.seen.job.as_ref().filter(|_| step == Soak)?;
         if let Some(problem) = job.run_problem.as_ref().filter(|it| it.has_failed) {
@@ -388,11 +393,12 @@ impl Machine<'_> {
         (wait > Millis::ZERO).then(|| self.block(BlockedBy::DueTime, Some(wait)))
     }
 
-    /// The worker has observed the other side of the move.
+    /// Handles a step on Punctual's own side of a move. The worker's observation is of the job at the external
+    /// provider.
     fn native(&mut self, attempt: &Attempt<'_>, step: StepKind) -> Next {
         let (job, place) = (attempt.seen.job.as_ref(), self.row.operation.step);
         if step == EnableTarget && place > 0 {
-            // A run that began just before the source was disabled has to show in its history.
+            // Give a run that began just before the source was disabled time to appear in the source's history.
             let is_close = attempt
                 .aid
                 .resume

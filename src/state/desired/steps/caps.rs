@@ -1,7 +1,7 @@
-//! Caps on concurrent calls, over all providers.
+//! Limits the number of concurrent requests to providers, for each provider and across all of them.
 //!
-//! Invariant: a call counts until it is answered, observed or past its deadline, also if its lease is lost. A queue's limits
-//! count leases, and so cannot promise that.
+//! Invariant: a request counts until it gets a response, its effect is observed, or its deadline passes, even if its
+//! lease is lost. Queue limits count leases, so they cannot guarantee this.
 
 use crate::desired::freeze::hash;
 use crate::desired::rules::in_effect;
@@ -11,9 +11,9 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{ControlState, PolicyStatus};
 use punctual_model::provider::{CallsInFlight, ProviderInstance, Reconciliation};
 
-/// What a policy may count by.
+/// The dimensions by which a policy can limit concurrent requests.
 pub const DIMENSIONS: [&str; 5] = ["tenant", "region", "cluster", "class", "total"];
-/// Steps that one cap turns away come back this far apart, however many they are.
+/// Interval between the retries of steps that the same limit has blocked, however many they are.
 const SPACING: Millis = Millis(50);
 
 fn key(words: [&str; 3]) -> u64 {
@@ -23,7 +23,7 @@ fn key(words: [&str; 3]) -> u64 {
         .unwrap_or_default()
 }
 
-/// Each cap over the present step, with its size.
+/// Returns the key and maximum of each concurrency limit that applies to the current step.
 pub(super) fn over(
     row: &Reconciliation,
     provider: &ProviderInstance,
@@ -68,7 +68,7 @@ pub(super) fn over(
     caps
 }
 
-/// Counts a call until `until`, or says how long to wait.
+/// Reserves a slot for a request until `until`, or returns how long to wait if a limit is reached.
 pub(super) fn take(
     flights: &mut CallsInFlight,
     caps: &[(u64, usize)],

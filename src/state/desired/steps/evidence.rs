@@ -1,6 +1,7 @@
-//! The audit records that a resource's steps leave.
+//! Builds the audit records for the steps that reconcile a resource with its provider.
 //!
-//! Invariant: apply writes them, so the texts of feature level 2 stay as they are until every node has level 3.
+//! Invariant: the state machine stores these texts, so the wording of feature level 2 is used until every node has
+//! level 3.
 
 use serde_json::Value;
 
@@ -14,13 +15,13 @@ use punctual_model::provider::{ObservedJob, SendOutcome, StepKind};
 /// The text of one audit record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// Never quotes a definition or a provider.
+    /// The summary, which never quotes a job definition or a provider's response.
     pub text: String,
-    /// May quote them, so only callers that see payloads get it.
+    /// Details that may quote a definition or a provider's response. Only callers that may see payloads get them.
     pub detail: Option<String>,
 }
 
-/// Characters of the names of replaced fields in a record.
+/// Maximum length, in characters, of the list of overwritten field names in an audit record.
 const NAMES_MAX: usize = 400;
 
 fn shown(value: &Value) -> String {
@@ -46,7 +47,7 @@ impl Machine<'_> {
         self.evidence.push((action, Evidence { text, detail }));
     }
 
-    /// The state of a job, without its definition.
+    /// Describes a job's state without revealing its definition.
     pub(super) fn digest(&self, job: Option<&ObservedJob>) -> String {
         match job {
             None => "absent".to_owned(),
@@ -57,7 +58,7 @@ impl Machine<'_> {
         }
     }
 
-    /// `what` happened, and then `job` was observed.
+    /// Formats audit text that combines the event `what` with the job's state observed afterwards.
     pub(super) fn observed_after(&self, what: &str, job: Option<&ObservedJob>) -> String {
         let link = match feature::POLICY_EVIDENCE.is_in(self.level) {
             true => "job is",
@@ -102,7 +103,7 @@ impl Machine<'_> {
         self.note("step.evaluate", &text);
     }
 
-    /// The policies that cover the operation, and its approvers.
+    /// Describes the policies that cover the operation, and who approved it.
     fn permission(&self) -> String {
         let operation = &self.row.operation;
         let said = verdict::describe(&operation.evaluation);

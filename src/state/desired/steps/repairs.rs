@@ -1,7 +1,7 @@
-//! Repairs and retries that no plan requested, and the list of earlier operations.
+//! Starts repairs and retries that are not part of a plan, and keeps the list of a resource's earlier operations.
 //!
-//! Invariant: from feature level 3 on, such an operation starts with an expired evaluation. So it sends nothing until the
-//! leader has evaluated the policies for it, as it does for a plan.
+//! Invariant: from feature level 3 on, a repair or retry starts with an expired evaluation. So it sends nothing until
+//! the leader has evaluated the policies for it, as it does for a plan.
 
 use super::{Machine, approvals_missing};
 use punctual_base::feature;
@@ -60,7 +60,7 @@ impl Machine<'_> {
         self.submit(Some(by));
     }
 
-    /// Makes the operation pass the policies again. A new `author` starts without approvals.
+    /// Requires a new policy evaluation for the operation. If `author` is given, existing approvals are discarded.
     fn submit(&mut self, author: Option<&str>) {
         if !feature::GOVERNED_REPAIRS.is_in(self.level) {
             return;
@@ -76,7 +76,8 @@ impl Machine<'_> {
         }
     }
 
-    /// A takeover that has sent nothing must not pass to the next operation, which policies do not see as an adoption.
+    /// Cancels a takeover that has sent no request yet. The next operation must not inherit it, because policies would
+    /// not treat that operation as an adoption.
     pub(super) fn end_unapproved_takeover(&mut self) {
         let operation = &self.row.operation;
         let is_unsent = operation.attempt == 0 || approvals_missing(operation) > 0;

@@ -1,4 +1,5 @@
-//! The gates in front of a call, and the record that it may have been made.
+//! Checks pauses, policies and limits before a request is sent to a provider, and records that the request may have
+//! been sent.
 
 use super::{Attempt, Machine, Next, approvals_missing, brief, caps};
 use crate::desired::freeze::hash;
@@ -26,13 +27,14 @@ impl Machine<'_> {
             self.note_evaluation();
         }
         let operation = &self.row.operation;
-        // No policy keeps a schedule from going back to where it ran.
+        // Policies never block an undo, which returns the schedule to where it ran before.
         let says = |effect| {
             operation.purpose != StepPurpose::Undo && gate::says(&operation.evaluation, effect)
         };
         let all = [
             (says(RuleEffect::Deny), BlockedBy::PolicyRecheck, None),
-            // An approval or a plan restarts a held repair at once, so it need not poll its provider.
+            // An approval or a plan restarts a waiting repair immediately, so the repair need not poll its provider
+            // often.
             (
                 approvals_missing(operation) > 0,
                 BlockedBy::Approval,
@@ -40,7 +42,8 @@ impl Machine<'_> {
                     .repair_at
                     .map(|_| attempt.provider.settings.scan_every),
             ),
-            // A window that closes just after the cut would leave both sides disabled.
+            // Enabling the target ignores change windows. A window that closed just after the cutover would leave both
+            // sides disabled.
             (
                 says(RuleEffect::Wait) && step != StepKind::EnableTarget,
                 BlockedBy::Window,
@@ -83,7 +86,7 @@ impl Machine<'_> {
             return self.block(BlockedBy::Limit, Some(wait));
         }
         let (site, version) = (self.row.subject(), operation.resource_version);
-        // Its former owner counted by another log.
+        // In a takeover, exceed the previous owner's fencing number, which came from a different log.
         let theirs = job.and_then(|job| job.fence).filter(|_| site.takes_over);
         let fence = operation
             .fence

@@ -1,4 +1,5 @@
-//! The model test: resources, two providers with fences, and workers that crash, lose leases and answers, and send late.
+//! Tests reconciliation in a randomized simulation with two providers. Workers crash, lose leases and responses, and
+//! send requests late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use punctual_model::provider::{
 const RESOURCES: usize = 3;
 const CAP: u32 = 2;
 const PROVIDERS: [&str; 2] = ["a", "b"];
-/// Resource and provider.
+/// Identifies a job by its resource's index and its provider's name.
 type Place = (usize, String);
 
 #[derive(Clone)]
@@ -38,9 +39,9 @@ struct World {
     rows: [Reconciliation; RESOURCES],
     wanted: [ResourceSpec; RESOURCES],
     workers: [Option<Worker>; RESOURCES],
-    /// With the fence, which outlives the job.
+    /// The providers' jobs, each with its fencing number, which is kept after the job is deleted.
     jobs: BTreeMap<Place, (u64, Option<ObservedJob>)>,
-    /// Calls on their way, for any length of time.
+    /// Requests in flight, which may be delayed for any length of time.
     network: Vec<(Place, SentMutation)>,
     bodies: BTreeMap<String, String>,
     met: BTreeSet<String>,
@@ -92,7 +93,7 @@ impl World {
         }
     }
 
-    /// What people do never resolves a call.
+    /// Applies an operator's action, and asserts that it does not resolve a pending request.
     fn ask(&mut self, i: usize, what: impl FnOnce(&mut Machine<'_>)) {
         let before = self.rows[i].may_have_applied.clone();
         what(&mut Machine::new(&mut self.rows[i], self.now, self.token));
@@ -111,7 +112,8 @@ impl World {
         });
     }
 
-    /// Only before the new job of a move runs: elsewhere the operator takes over what this model checks.
+    /// Abandons a move, but only before its new job runs. In other cases the operator becomes responsible for the
+    /// invariants checked here.
     fn abandon(&mut self, i: usize) {
         let row = &mut self.rows[i];
         let is_early = !matches!(row.step(), None | Some(Soak | DeleteSource));
@@ -128,7 +130,7 @@ impl World {
         }
     }
 
-    /// Its worker may go on all the same.
+    /// Drops a worker's lease. The worker's pending request may still reach the provider.
     fn lose_lease(&mut self, i: usize) {
         let worker = self.workers[i].take();
         self.network

@@ -1,4 +1,4 @@
-//! Replays of dead letters (semantics, section 5.9).
+//! Tests replaying dead letters.
 
 use super::*;
 use crate::testkit::{World, a_put, complete, create, fail, minute, plan, queue_id, submission};
@@ -31,7 +31,7 @@ fn made(outcome: Outcome) -> (Written, ExecutionId) {
     }
 }
 
-/// Lets an execution fail for good.
+/// Fails an execution until it becomes a dead letter.
 fn kill(world: &mut World, id: &ExecutionId) {
     for _ in 0..3 {
         let granted = world.grant("w", id);
@@ -72,7 +72,7 @@ fn a_dead_letter_runs_again_once_with_all_that_it_had() {
         world.must_have_ended(&dead).replayed_as,
         Some(again.clone())
     );
-    // Nobody runs it twice by accident, also when the replay has ended.
+    // Repeating the request returns the existing replay, even after that has ended.
     assert_eq!(
         made(replay(&mut world, &dead, false)),
         (Written::Existing, again.clone())
@@ -148,7 +148,7 @@ fn from_level_3_force_runs_a_succeeded_execution_again() {
     assert_eq!(done.template.payload, wanted.template.payload);
 }
 
-/// A billing run that is replayed must know which day it is for, and keep the next one from running beside it.
+/// For example, a replayed billing run must know which day it is for, and must block the next run from overlapping it.
 #[test]
 fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
     let mut world = World::new();
@@ -181,7 +181,7 @@ fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
         (status.succeeded, status.dead_lettered, status.created_count),
         (1, 1, 1)
     );
-    // The ledger has both: the dead letter is not written over.
+    // The occurrence history has both runs. The replay does not overwrite the dead letter's row.
     let rows = world.rows(Family::History, &[]);
     let ran = rows.iter().filter(|(key, bytes)| {
         key.get(9) == Some(&keys::LEDGER)

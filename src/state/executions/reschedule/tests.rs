@@ -1,4 +1,4 @@
-//! Moving the time of waiting executions, and ending delays early.
+//! Tests rescheduling waiting executions and ending delays early.
 
 use super::*;
 use crate::testkit::{LEASE, World, complete, fail, submission};
@@ -46,7 +46,7 @@ fn a_backoff_ends_early_and_spends_nothing() {
     let granted = world.grant("w", &id);
     does(&ask(&mut world, &id, None), Written::Unchanged);
     assert_eq!(granted.lease.attempt, 2);
-    // The end of the backoff, which comes all the same, changes nothing.
+    // Reaching the original end of the backoff changes nothing.
     world.advance(Millis::secs(5));
     assert_eq!(world.process_due(), 0);
     world.report("w", &granted.lease, complete());
@@ -72,7 +72,7 @@ fn the_due_time_moves_both_ways_and_takes_the_start_deadline_along() {
     world.now = at(12);
     assert_eq!(world.process_due(), 1);
     assert_eq!(world.must_open(&id).state, ExecutionState::Ready);
-    // It is ready: that can be put off too.
+    // A ready execution can be postponed too.
     does(&ask(&mut world, &id, Some(at(30))), Written::Updated);
     world.now = at(14);
     assert_eq!(world.process_due(), 0, "its deadline has moved with it");
@@ -101,7 +101,7 @@ fn what_a_worker_has_cannot_be_put_off() {
     );
 }
 
-/// Whoever leaves the line for later makes room for the next of its key.
+/// Postponing a ready execution lets the next parked execution of its concurrency key become ready.
 #[test]
 fn one_that_is_put_off_lets_another_of_its_key_go() {
     let mut world = World::new();

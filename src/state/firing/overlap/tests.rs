@@ -1,4 +1,4 @@
-//! Overlap policies that keep occurrences for later (semantics, section 3.7).
+//! Tests the overlap policies that buffer occurrences.
 
 use super::*;
 use crate::testkit::{World, a_put, complete, fail, minute, plan, renew};
@@ -10,7 +10,7 @@ use punctual_model::command::schedules::{ScheduleCommand, Step};
 use punctual_model::lease::Lease;
 use punctual_model::schedule::Planned;
 
-/// A schedule with this policy whose first occurrence a worker has.
+/// Creates a schedule with this overlap policy, and leases its first occurrence.
 fn busy(policy: Overlap, buffer: u32, drops_oldest: bool) -> (World, Lease) {
     let mut world = World::new();
     let mut put = a_put("s");
@@ -26,7 +26,7 @@ fn busy(policy: Overlap, buffer: u32, drops_oldest: bool) -> (World, Lease) {
     (world, lease)
 }
 
-/// The occurrence of minute `n` comes. No time passes, so that leases live on.
+/// Fires the occurrence of minute `n` without advancing time, so that leases stay live.
 fn tick(world: &mut World, n: u64) -> Option<ExecutionId> {
     let steps = vec![create_now(world, n)];
     let made = world.fired("s", steps, plan(minute(n), Some(minute(n + 1))));
@@ -43,7 +43,7 @@ fn create_now(world: &World, n: u64) -> Step {
     }
 }
 
-/// Nominal minutes of what waits for others, and of what was skipped.
+/// Returns the scheduled minutes of the buffered executions, and of the skipped occurrences.
 fn minutes(world: &World) -> (Vec<u64>, Vec<u64>) {
     let of = |at: punctual_base::time::Timestamp| at.since(minute(0)).0 / 60_000;
     let waiting = world.status("s").buffered.into_iter().map(|id| {
@@ -58,7 +58,7 @@ fn minutes(world: &World) -> (Vec<u64>, Vec<u64>) {
     (waiting.collect(), skips.collect())
 }
 
-/// Nominal minute of the one that may run now.
+/// Returns the scheduled minute and id of the only ready execution, if any.
 fn ready(world: &World) -> Option<(u64, ExecutionId)> {
     let open = world.status("s").open.into_iter();
     let mut ready = open.filter(|id| {
@@ -107,7 +107,7 @@ fn a_buffer_has_a_bound_and_says_which_end_gives_way() {
         assert_eq!(status.skipped[&SkipReason::Overlap], 2);
         let mut lease = lease;
         for wanted in kept {
-            // A retry still stands in front of the rest.
+            // An execution that waits for a retry still blocks the buffered ones.
             world.report("w", &lease, fail());
             assert_eq!(ready(&world), None);
             world.advance(Millis::minutes(1));
@@ -145,7 +145,7 @@ fn the_newest_takes_the_place_of_what_runs_when_that_has_ended() {
     assert_eq!(ended, ExecutionState::Cancelled);
     let (nominal, third) = ready(&world).expect("the newest one");
     assert_eq!(nominal, 3);
-    // Nobody has it: it gives way at once, and its time is recorded as skipped.
+    // The ready execution is not leased, so it is cancelled immediately and recorded as skipped.
     tick(&mut world, 4);
     assert_eq!(ready(&world).expect("the newest one").0, 4);
     assert_eq!(minutes(&world), (vec![], vec![2, 3]));
@@ -217,7 +217,7 @@ fn a_start_deadline_holds_in_the_buffer_and_a_cancel_reaches_it() {
     world.cancel(&third, CancelMode::Request);
     assert!(world.status("s").buffered.is_empty());
     let fourth = tick(&mut world, 4).expect("there is room again");
-    // The lease is over by now.
+    // The lease has passed its deadline by now.
     assert_eq!(world.expire(&lease), 1);
     assert_eq!(world.status("s").buffered, vec![fourth], "a retry follows");
 }

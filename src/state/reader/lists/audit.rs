@@ -1,10 +1,10 @@
-//! Pages of the audit log, newest first.
+//! Lists the audit log of one or more tenants in pages, newest first.
 //!
-//! Purpose: who changed what and why, over all owners or one. Callers: `api`. Invariants:
-//! 1. Records come in the reverse order of the log: a later bucket holds later positions only, and inside a bucket the
-//!    owners are merged by position.
-//! 2. Looking for the first record of one owner in one bucket counts as a row examined, so that a page costs no more
-//!    with ten thousand tenants; such a page may be short.
+//! Invariants:
+//! 1. Records are in reverse log order. Later buckets hold only later entries, and the tenants within a bucket are
+//!    merged by log position.
+//! 2. Seeking to one tenant's records in one bucket counts as an examined row. This limits a page's cost even with ten
+//!    thousand tenants, but the page may be short.
 
 use super::{Bucket, EXAMINED_MAX, Listing, PageOf, Size};
 use crate::audit::{self, Checked};
@@ -15,30 +15,30 @@ use punctual_base::time::Timestamp;
 use punctual_model::history::{AuditRecord, DeletedTenant};
 use punctual_store::{Direction, Family, keys, value};
 
-/// Bytes of a bucket's number at the head of a position.
+/// Length in bytes of the bucket number that starts a page position.
 const BUCKET_LEN: usize = 4;
 
-/// Where a page looks.
+/// The tenants and time range of an audit log query.
 #[derive(Clone, Debug, Default)]
 pub struct AuditRange {
-    /// Tenants whose records are looked through; number 0 has those that belong to none.
+    /// The tenants whose records are searched. Number 0 holds the records without a tenant.
     pub owners: Vec<TenantNo>,
-    /// Not earlier than this.
+    /// Inclusive start of the time range.
     pub since: Option<Timestamp>,
-    /// Earlier than this.
+    /// Exclusive end of the time range.
     pub until: Option<Timestamp>,
 }
 
-/// A record with its place.
+/// An audit record with its log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Audited {
-    /// Token of the entry that wrote it.
+    /// Log index of the entry that wrote the record.
     pub token: u64,
     pub record: AuditRecord,
 }
 
 impl Listing {
-    /// A page of the chain, checked: see [`audit::check`].
+    /// Verifies one page of the audit log's hash chain; see [`audit::check`].
     #[must_use]
     pub fn audit_chain(&self, position: Option<&[u8]>, size: Size) -> Option<PageOf<Checked>> {
         audit::check(
@@ -49,10 +49,10 @@ impl Listing {
         )
     }
 
-    /// Deleted tenants that may still have audit records: about the latest [`EXAMINED_MAX`].
+    /// Lists the deleted tenants that may still have audit records, limited to about the latest [`EXAMINED_MAX`].
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn deleted_tenants(&self) -> Result<Vec<DeletedTenant>, Fault> {
         let mut found = Vec::new();
         for bucket in kept_buckets(&self.cluster, audit::class(), self.now) {
@@ -77,10 +77,11 @@ impl Listing {
         Ok(found)
     }
 
-    /// Audit records in `range` that `keep` wants, from `position` (of an earlier page) on.
+    /// Lists the audit records in `range` for which `keep` returns true, continuing from the previous page's
+    /// `position`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn audit(
         &self,
         range: &AuditRange,
@@ -143,7 +144,7 @@ fn place(bucket: u32, before: &[u8]) -> Vec<u8> {
     [&bucket.to_be_bytes(), before].concat()
 }
 
-/// The entry of a record, from the end of its key: token, slot.
+/// Extracts the log index from an audit record's key suffix, which holds the log index and the slot.
 fn token_of(end: &[u8]) -> Result<u64, Fault> {
     let token = end.first_chunk().copied().map(u64::from_be_bytes);
     token.ok_or_else(|| Fault::corrupt("the key of an audit record cannot be decoded"))

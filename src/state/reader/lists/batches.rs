@@ -1,4 +1,4 @@
-//! Pages of batches and their members, and the ledger at one nominal time.
+//! Lists batches and their members, and looks up the outcome of one scheduled time.
 
 use super::page::Filling;
 use super::{Listing, PageOf, Size};
@@ -11,7 +11,7 @@ use punctual_model::history::LedgerRow;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Direction, keys};
 
-/// Ledger rows that are searched for the outcome of one nominal time.
+/// Maximum number of occurrence history rows searched for the outcome of one scheduled time.
 const LEDGER_ROWS: usize = 50;
 
 impl Listing {
@@ -72,7 +72,7 @@ impl Listing {
         })
     }
 
-    /// The latest ledger row of a schedule's nominal time, or the skipped range that contains it.
+    /// Returns the latest occurrence history row for a scheduled time, or the skipped range that contains the time.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

@@ -1,7 +1,7 @@
 //! Finds the dead letters that need maintenance: those over their queue's limit, and those without a group.
 //!
-//! Callers: the leader's sweep; `api`, to tell whether the groups are complete.
-//! Invariant: a dead letter is reported as over the limit only after `max` newer ones of its tenant and queue were read.
+//! Invariant: a dead letter is reported as over the limit only after `max` newer ones of its tenant and queue were
+//! read.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -22,7 +22,7 @@ use punctual_store::keys::HistoryKey;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// Most dead letters that one search reports, and their bytes: one command handles them all.
+/// Maximum number of dead letters that one search returns, so that a single command can handle them all.
 const FOUND_MAX: usize = 500;
 const FOUND_BYTES: usize = 2 << 20;
 /// Rows that one search for ungrouped dead letters reads.
@@ -31,7 +31,7 @@ const ROWS_MAX: usize = 5_000;
 /// Dead letters over their queue's limit.
 #[derive(Debug, Default)]
 pub struct OverLimit {
-    /// Each with the limit that it exceeds.
+    /// The dead letters, each with the limit that it exceeds.
     pub items: Vec<(DeadLetterRef, u64)>,
     /// Rows read, where a large row counts once for each KiB.
     pub cost: usize,
@@ -46,17 +46,17 @@ impl OverLimit {
     }
 }
 
-/// Dead letters without a group, from one stretch of history.
+/// The dead letters without a group that were found in one part of the history.
 #[derive(Debug, Default)]
 pub struct Ungrouped {
     pub items: Vec<DeadLetterRef>,
     /// The key at which the search continues; `None`: it reached the end.
     pub next: Option<Vec<u8>>,
-    /// Whether the stretch holds any final execution.
+    /// Whether the scanned part of the history has any finished execution.
     pub has_history: bool,
 }
 
-/// By tenant and queue: at most how many dead letters there are, and in which buckets.
+/// For each tenant and queue, an upper estimate of the number of dead letters, and the buckets that hold them.
 type Census = BTreeMap<(TenantNo, QueueNo), (u64, BTreeSet<Place>)>;
 
 fn reference(done: FinalExecution, (class, bucket): Place) -> DeadLetterRef {
@@ -76,7 +76,7 @@ impl Listing {
     /// Finds the dead letters beyond the newest `limits[queue]` of each tenant.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn over_limit(&self, limits: &BTreeMap<QueueNo, u64>) -> Result<OverLimit, Fault> {
         let mut found = OverLimit::default();
         for ((tenant, queue), (count, places)) in self.census(limits, &mut found.cost)? {
@@ -108,8 +108,8 @@ impl Listing {
         Ok(found)
     }
 
-    /// Adds up the groups, with two seeks for each tenant in each bucket. The group of the others names no queue, so it counts
-    /// for every queue that has a limit.
+    /// Sums the dead letter groups, with two seeks per tenant and bucket. The overflow group has no queue, so it counts
+    /// towards every queue with a limit.
     fn census(&self, limits: &BTreeMap<QueueNo, u64>, cost: &mut usize) -> Result<Census, Fault> {
         let mut census = Census::new();
         for class in RetentionClass::all() {
@@ -162,10 +162,10 @@ impl Listing {
         outcome.map(drop)
     }
 
-    /// Searches a bounded stretch of history, from the key `from` on, for dead letters without a group.
+    /// Scans a limited number of history rows, starting at key `from`, for dead letters without a group.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn ungrouped(&self, from: Vec<u8>) -> Result<Ungrouped, Fault> {
         let (mut found, mut fault) = (Ungrouped::default(), None);
         let (range, mut rows, mut bytes_found) = (KeyRange { from, to: None }, 0, 0);
@@ -203,11 +203,11 @@ impl Listing {
         fault.map_or(Ok(found), Err)
     }
 
-    /// Whether every dead letter of a tenant is known to be in a group. Until the leader has grouped the old ones, this reads
-    /// one page of the tenant's history and returns false if that does not settle it.
+    /// Whether every dead letter of a tenant is known to be in a group. Until the leader has grouped the old ones, this
+    /// reads one page of the tenant's history and returns false if that does not settle it.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn all_grouped(&self, tenant: TenantNo) -> Result<bool, Fault> {
         if self.cluster.dead_letters_grouped {
             return Ok(true);

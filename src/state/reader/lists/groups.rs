@@ -1,4 +1,4 @@
-//! Dead letters by what went wrong, over all kept buckets of history.
+//! Lists a tenant's dead letter groups, summed over all retained history buckets.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,10 +12,10 @@ use punctual_model::history::DeadGroup;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
 impl Listing {
-    /// The groups of a tenant's dead letters, largest first, and whether that is all of them.
+    /// Returns a tenant's dead letter groups, largest first, and whether the list is complete.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn dead_groups(&self, tenant: TenantNo) -> Result<(Vec<(u64, DeadGroup)>, bool), Fault> {
         let mut rows: Vec<(u64, DeadGroup)> = Vec::new();
         let (mut fault, mut is_whole) = (None, true);

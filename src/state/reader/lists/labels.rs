@@ -25,7 +25,7 @@ impl Listing {
         let from = (before, Direction::Backward);
         self.filtered(&entries, from, Filling::new(size), |entries| {
             let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
-            // The page is full before it reaches the entries that this loop leaves unread.
+            // Stop reading once the page will be full. The remaining entries are never reached.
             for (rest, _) in entries {
                 if count >= size.items || bytes > size.bytes {
                     break;

@@ -1,4 +1,4 @@
-//! History as one list: its buckets, merged by the ends of their keys.
+//! Merges the history's buckets into one list, ordered by key suffix.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,8 @@ use punctual_store::{Direction, Family};
 
 /// Rows fetched at a time from one bucket.
 const BUCKET_CHUNK: usize = 32;
-/// Longer rows of history are read when it is their turn: a merge holds rows of some hundred buckets.
+/// Maximum size of a buffered history row. Larger rows are read on demand, because a merge buffers rows from hundreds
+/// of buckets.
 const HELD_BYTES: usize = 2_048;
 
 impl Listing {
@@ -24,7 +25,8 @@ impl Listing {
             .collect()
     }
 
-    /// Merges buckets of history by the end of their keys, largest first. `convert` is given bucket, end of key, value.
+    /// Merges history buckets by key suffix, in descending order. `convert` receives each row's bucket, key suffix and
+    /// value.
     pub(super) fn merged<T>(
         &self,
         mut buckets: Vec<Bucket>,
@@ -82,13 +84,13 @@ impl Listing {
     }
 }
 
-/// One bucket of history in a merge.
+/// The read position and buffered rows of one history bucket during a merge.
 pub(super) struct Bucket {
     pub place: Place,
     pub prefix: Vec<u8>,
-    /// End of the key, and the value if it is short.
+    /// The buffered rows: each key suffix, with its value if that is small.
     pub rows: VecDeque<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The store has no more for it.
+    /// Whether all of the bucket's rows have been fetched.
     pub is_done: bool,
 }
 

@@ -1,30 +1,27 @@
-//! How much a page holds.
+//! Defines list pages and their limits on items, examined rows and bytes. The byte limit is needed because row sizes
+//! vary by a factor of 100,000.
 //!
-//! Purpose: a page ends at a number of items, of rows examined and of bytes, because one row may be a hundred thousand times
-//! as long as another. Callers: `lists`; `api` asks for a [`Size`].
-//! Invariant: a page that has no item yet takes one whatever it weighs, so that every list comes to its end.
+//! Invariant: an empty page accepts one item of any size, so that pagination always makes progress.
 
 use punctual_base::{limits, width};
 use punctual_model::execution::{Execution, StoredPayload};
 
 use crate::reader::Found;
 
-/// Most rows that one page examines.
+/// Maximum number of rows examined for one page.
 pub const EXAMINED_MAX: usize = limits::PAGE_ROWS.longest();
 
-/// A page with the place where the next one begins.
+/// A page of items, with the position of the next page.
 #[derive(Clone, Debug)]
 pub struct PageOf<T> {
-    /// In order.
     pub items: Vec<T>,
-    /// End of the key of the last row examined; `None`: nothing is left.
+    /// Key suffix of the last row examined, or `None` at the end of the list.
     pub next: Option<Vec<u8>>,
-    /// What the items weigh, as [`Size::bytes`] counts.
+    /// Total size of the items, as counted for [`PageLimits::bytes`].
     pub bytes: usize,
 }
 
 impl<T> PageOf<T> {
-    /// One without items.
     #[must_use]
     pub const fn empty() -> Self {
         Self {
@@ -35,21 +32,21 @@ impl<T> PageOf<T> {
     }
 }
 
-/// How much a page may hold and cost.
+/// Limits on a page's size and on the work to fill it.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// Most items.
+    /// Maximum number of items.
     pub items: usize,
-    /// Most rows examined.
+    /// Maximum number of rows examined.
     pub examined: usize,
-    /// Most bytes of the items, as they are stored.
+    /// Maximum total stored size of the items, in bytes.
     pub bytes: usize,
-    /// Payloads are wanted. Else they are dropped as soon as they are read, and weigh nothing.
+    /// Whether to include payloads. If not, they are dropped when read and do not count towards `bytes`.
     pub payloads: bool,
 }
 
 impl Size {
-    /// A page of `items`, without payloads.
+    /// The default limits for a page of up to `items` items, without payloads.
     #[must_use]
     pub const fn of(items: usize) -> Self {
         Self {
@@ -60,7 +57,7 @@ impl Size {
         }
     }
 
-    /// What is left of it beside `page`.
+    /// Returns the limits that remain after subtracting `page`.
     #[must_use]
     pub fn beside<T>(self, page: &PageOf<T>) -> Self {
         Self {
@@ -70,13 +67,13 @@ impl Size {
         }
     }
 
-    /// Whether nothing more goes in.
+    /// Whether no more items fit.
     #[must_use]
     pub const fn is_used_up(&self) -> bool {
         self.items == 0 || self.bytes == 0
     }
 
-    /// What an item weighs that takes `stored` bytes with this payload in it.
+    /// Returns the counted size of an item of `stored` bytes. An unwanted payload is dropped and not counted.
     pub(super) fn weigh(&self, payload: &mut Vec<u8>, stored: usize) -> usize {
         match self.payloads {
             true => stored,
@@ -93,10 +90,10 @@ impl Size {
     }
 }
 
-/// What an item weighs, and the item.
+/// An item's size in bytes, and the item.
 pub(super) type Weighed<T> = (usize, T);
 
-/// An execution whose row has `stored` bytes, with what it weighs.
+/// Pairs an execution with its counted size, given that its row has `stored` bytes.
 pub(super) fn weighed(mut found: Found, stored: usize, size: Size) -> Weighed<Found> {
     let weight = match &mut found {
         Found::Open(execution, _) => size.weigh_execution(execution, stored),
@@ -105,7 +102,7 @@ pub(super) fn weighed(mut found: Found, stored: usize, size: Size) -> Weighed<Fo
     (weight, found)
 }
 
-/// A page while it fills.
+/// Collects items into a page until a limit is reached.
 pub(super) struct Filling<T> {
     pub(super) size: Size,
     page: PageOf<T>,
@@ -121,7 +118,7 @@ impl<T> Filling<T> {
         self.size.beside(&self.page).is_used_up()
     }
 
-    /// Whether it took the item.
+    /// Adds the item if it fits, and returns whether it did.
     pub(super) fn takes(&mut self, (weight, item): Weighed<T>) -> bool {
         let bytes = self.page.bytes.saturating_add(weight);
         if self.is_full() || (bytes > self.size.bytes && !self.page.items.is_empty()) {
@@ -132,7 +129,7 @@ impl<T> Filling<T> {
         true
     }
 
-    /// The page, with the place where the next one begins.
+    /// Finishes the page, with `next` as the position of the next page.
     pub(super) fn ends_at(mut self, next: Option<Vec<u8>>) -> PageOf<T> {
         self.page.next = next;
         self.page

@@ -1,4 +1,4 @@
-//! Names of schedules without their rows, for whoever reads only a sample of them.
+//! Lists schedule names without reading the definitions, for callers that only need a sample of the schedules.
 
 use std::ops::ControlFlow;
 
@@ -8,17 +8,17 @@ use punctual_base::ids::TenantNo;
 use punctual_store::{Direction, Family, KeyRange, keys};
 
 impl Listing {
-    /// Shows `visit` the first `most` names of a tenant's schedules.
+    /// Calls `visit` with the names of a tenant's first `most` schedules.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn schedule_names(
         &self,
         tenant: TenantNo,
         mut most: u64,
         mut visit: impl FnMut(&[u8]),
     ) -> Result<(), Fault> {
-        // Status rows hold no payloads.
+        // Scan the status rows, which are small because they have no payloads.
         let prefix = named_prefix(keys::STATUS, tenant);
         let mut take = |key: &[u8], _: &[u8]| {
             if most == 0 {

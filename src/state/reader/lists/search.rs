@@ -1,7 +1,5 @@
-//! Filters of executions that say where to look, so that a page does not spend its rows elsewhere.
-//!
-//! Callers: `api`. An id's prefix is a range of keys, a finish time is some buckets, a bucket knows its groups of dead letters,
-//! and a label may have an index.
+//! Searches executions with filters that narrow the scan. An id prefix selects a key range, a finish time or dead
+//! letter group selects buckets, and a label can use its index.
 
 use super::page::{Filling, weighed};
 use super::{Listing, PageOf, Size};
@@ -13,22 +11,22 @@ use punctual_store::{Family, keys, value};
 
 #[derive(Clone, Debug, Default)]
 pub struct Search {
-    /// What the id begins with. Positions of pages are the rest of an id.
+    /// Required prefix of the execution id. Page positions are ids without this prefix.
     pub prefix: String,
     /// Text in lower case that the id, the kind or the schedule's name contains, ignoring case.
     pub contains: Option<String>,
-    /// Ended at or after it.
+    /// Earliest finish time, inclusive.
     pub finished_from: Option<Timestamp>,
-    /// Ended before it.
+    /// Latest finish time, exclusive.
     pub finished_to: Option<Timestamp>,
-    /// Only buckets that have this group of dead letters.
+    /// Restricts the search to the buckets that contain this dead letter group.
     pub group: Option<u64>,
     /// The name and value of a label whose index is ready. Only executions with it are read.
     pub indexed_label: Option<(String, String)>,
 }
 
 impl Search {
-    /// Whether it may hold open executions.
+    /// Whether open executions can match the search.
     #[must_use]
     pub const fn takes_open(&self) -> bool {
         self.finished_from.is_none() && self.finished_to.is_none()
@@ -59,10 +57,10 @@ impl Search {
 }
 
 impl Listing {
-    /// Open executions where `search` looks, before `before`, by id, newest first.
+    /// Searches open executions in descending id order, from position `before`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn search_open(
         &self,
         tenant: TenantNo,
@@ -78,15 +76,15 @@ impl Listing {
             }
             None => self.walk_open(range, before, Filling::new(size), keep)?,
         };
-        // The id that is the prefix itself comes last.
+        // An empty position means that the id equals the prefix. That id comes last, so there is no next page.
         page.next.take_if(|rest| rest.is_empty());
         Ok(page)
     }
 
-    /// The same of final ones.
+    /// Searches finished executions in descending id order, from position `before`.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn search_final(
         &self,
         tenant: TenantNo,

@@ -1,6 +1,5 @@
-//! What a selection of work holds.
-//!
-//! Purpose: one meaning of each filter, for lists that people read and for operations. Callers: `api`, `leader`.
+//! Matches executions and schedules against a filter. Lists and bulk operations share this code, so a filter means the
+//! same in both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +9,18 @@ use punctual_base::ids::QueueNo;
 use punctual_model::operation::Selection;
 use punctual_model::schedule::Schedule;
 
-/// A selection, ready to be asked.
+/// A filter for executions and schedules, with its queue name resolved to numbers.
 #[derive(Clone, Debug)]
 pub struct Selector {
     selection: Selection,
-    /// Numbers of the queues of its name, deleted ones too.
+    /// Numbers of the queues with the filter's queue name, including deleted queues.
     queues: Option<BTreeSet<QueueNo>>,
-    /// Numbers of the queues that the caller reaches; `None`: all.
+    /// Numbers of the queues that the caller may access, or `None` for all queues.
     reached: Option<BTreeSet<QueueNo>>,
 }
 
 impl Selector {
-    /// Of `selection`, within the queues that are `reached`.
+    /// Prepares `selection` for matching, restricted to the accessible queues in `reached`.
     #[must_use]
     pub fn new(
         resident: &Resident,
@@ -36,7 +35,7 @@ impl Selector {
         }
     }
 
-    /// Whether it may hold open executions (or final ones).
+    /// Whether the filter can match finished executions (if `is_final`) or open ones (otherwise).
     #[must_use]
     pub fn looks_at(&self, is_final: bool) -> bool {
         let Selection { states, group, .. } = &self.selection;
@@ -44,7 +43,7 @@ impl Selector {
             && (states.is_empty() || states.iter().any(|s| s.is_final() == is_final))
     }
 
-    /// Whether it holds an execution.
+    /// Whether an execution matches the filter.
     #[must_use]
     pub fn takes(&self, found: &Found) -> bool {
         let wanted = &self.selection;
@@ -63,7 +62,7 @@ impl Selector {
             && self.takes_work(row.queue, row.template.kind.as_str(), &row.template.labels)
     }
 
-    /// Whether it holds a schedule.
+    /// Whether a schedule matches the filter.
     #[must_use]
     pub fn takes_schedule(&self, row: &Schedule) -> bool {
         let template = &row.spec.template;
@@ -81,7 +80,7 @@ impl Selector {
     }
 }
 
-/// Whether `labels` hold a name, with a value unless any will do.
+/// Whether `labels` contains `name`, with the given value if there is one.
 #[must_use]
 pub fn has_label(
     labels: &BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! The nominal times of a schedule that a backfill with `skip_succeeded` leaves out.
+//! Finds the scheduled times that a backfill with `skip_succeeded` leaves out.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
@@ -13,10 +13,10 @@ use punctual_model::schedule::ScheduleStatus;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
 impl Listing {
-    /// The nominal times in `times` that have a successful execution in history, or an open one.
+    /// Returns the scheduled times in `times` that have a successful or still open execution.
     ///
     /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn succeeded_or_open(
         &self,
         tenant: TenantNo,

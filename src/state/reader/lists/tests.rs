@@ -1,4 +1,4 @@
-//! What a page costs, however many rows are behind it.
+//! Tests that the cost of a page is limited, however many rows the store has.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -37,7 +37,7 @@ impl View for Counting {
     }
 }
 
-/// A row of every kind that is listed, and each of them `ROWS` times again under longer keys.
+/// Creates one row of every listed kind, then `ROWS` copies of each under longer keys.
 fn crowded() -> (Listing, Arc<Counting>, ExecutionId) {
     let mut world = World::new();
     let actor = Actor::Named("ada".into());

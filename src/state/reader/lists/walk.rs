@@ -1,4 +1,4 @@
-//! Reading the rows of a prefix in bounded chunks.
+//! Scans the rows under a key prefix in chunks of limited size.
 
 use std::ops::ControlFlow;
 
@@ -8,7 +8,7 @@ use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange};
 
 impl Listing {
-    /// Walks a prefix of the live family in chunks until the page is full or has cost enough.
+    /// Scans a prefix of the `live` column family until the page is full or the limit on examined rows is reached.
     pub(super) fn filtered<T>(
         &self,
         prefix: &[u8],
@@ -39,7 +39,8 @@ impl Listing {
         }
     }
 
-    /// Up to `want` rows of a prefix beyond `start`, with what `take` keeps of their values, and whether there are no more.
+    /// Reads up to `want` rows under `prefix` after `start`, converting each value with `take`. Also returns whether
+    /// the end was reached.
     pub(super) fn chunk<V>(
         &self,
         family: Family,
@@ -52,7 +53,7 @@ impl Listing {
         match (start, direction) {
             (None, _) => {}
             (Some(start), Direction::Forward) => {
-                // The first key past `start`: no name holds a zero byte.
+                // Appending a zero byte gives the first key after `start`. Names never contain that byte.
                 range.from = [prefix, start, &[0]].concat();
             }
             (Some(start), Direction::Backward) => range.to = Some([prefix, start].concat()),

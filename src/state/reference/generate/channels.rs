@@ -1,4 +1,4 @@
-//! Channels, and the settings that name them.
+//! Generates random commands for channels and the notification settings that use them.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ pub(super) fn command(dice: &mut Dice) -> Command {
     PutSubscription { subscriber, notify }.into()
 }
 
-/// The next entry of a history that is mostly jobs with channels.
+/// Generates the next log entry for a test focused on jobs that notify channels.
 pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);

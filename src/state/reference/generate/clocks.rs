@@ -1,4 +1,4 @@
-//! Commands that follow a clock that was set.
+//! Generates random clock corrections, and the commands that adjust schedules afterwards.
 
 use super::Dice;
 use crate::reference::Model;
@@ -7,7 +7,7 @@ use punctual_model::command::admin::CorrectClock;
 use punctual_model::command::schedules::{Plan, RetimeSchedule};
 use punctual_model::schedule::Planned;
 
-/// One for some entries of a history.
+/// Sometimes generates a clock correction, or a command that retimes a schedule.
 pub(super) fn command(model: &Model, dice: &mut Dice) -> Option<Command> {
     if dice.once_in(30) {
         let offset = *dice.pick(&[0, 90_000, -90_000]);

@@ -1,4 +1,5 @@
-//! Plans: stored, approved and applied while policies change, bases move and approvals expire.
+//! Generates random commands that store, approve and apply plans while policies and objects change and approvals
+//! expire.
 
 use super::{Dice, Model, put_queue, put_tenant, schedules};
 use crate::reference::control::edited;
@@ -20,7 +21,7 @@ const NAMES: &[&str] = &[
 ];
 const PEOPLE: &[&str] = &["ada", "bob", "bob", "eve"];
 
-/// The next entry of a history in which little else happens.
+/// Generates the next log entry for a test focused on plans.
 pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     let mut batch = super::batch(model, dice);
     if model.cluster.office_term > 0 && !dice.once_in(6) {
@@ -34,7 +35,7 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     batch
 }
 
-/// They must change nothing.
+/// Returns commands for a provider that does not exist. They must change nothing.
 fn without_provider() -> [Command; 3] {
     let lease = LeaseRef {
         execution: ExecutionId::new("e1").expect("a name"),

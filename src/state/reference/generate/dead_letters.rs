@@ -1,4 +1,4 @@
-//! Commands that limit and maintain dead letters, with references that are right and wrong.
+//! Generates random commands that limit and maintain dead letters, with valid and invalid references.
 
 use super::{Dice, queue};
 use crate::reference::{Model, Record};

@@ -1,6 +1,6 @@
-//! Histories that are dense in chains, batches and runs on every host, mixed with ordinary commands.
+//! Generates command sequences focused on chains, batches and runs on every host, mixed with ordinary commands.
 //!
-//! Ordinary histories have none of these, so their seeds keep their meaning.
+//! The ordinary generator omits these features, so that its seeds keep producing the same sequences.
 
 use super::{Dice, due_entries, envelope, queue, schedules, tenants, work};
 use crate::reference::{Model, Planned};
@@ -30,7 +30,7 @@ const SCHEDULES: [&str; 5] = ["s1", "s2", "s3", "s4", "s5"];
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "*"];
 const MINUTE: Millis = Millis::minutes(1);
 
-/// The next entry of a history.
+/// Generates the next random log entry.
 pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     if model.now == Timestamp::EPOCH {
         return first();
@@ -41,7 +41,7 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
         _ => Millis(*dice.pick(&[0, 700, 700, 11_000])),
     };
     let proposed_at = model.now.plus(passed);
-    // The leader and the workers are diligent, so that groups get to their ends.
+    // Process timers, reports and grants in most entries, so that batches and chains actually finish.
     let routine = [steps(model), reports(model, dice), grants(model, dice)];
     let routine = routine.into_iter().filter(|_| !dice.once_in(6));
     let mut commands: Vec<_> = routine.map(Envelope::leader).collect();
@@ -171,7 +171,7 @@ fn reports(model: &Model, dice: &mut Dice) -> Command {
 
 // ---- chains and hosts -----------------------------------------------------------------------------------------
 
-/// A schedule's parents are mostly those before it in [`SCHEDULES`]. Otherwise they can form a cycle.
+/// Generates a schedule whose parents usually precede it in [`SCHEDULES`]. The other cases can form a cycle.
 fn put(model: &Model, (no, tenant): (u32, &TenantId), dice: &mut Dice) -> Command {
     let name = |place: usize| ScheduleId::new(SCHEDULES[place]).expect("a name");
     let place = dice.below(SCHEDULES.len());
@@ -220,7 +220,8 @@ fn put(model: &Model, (no, tenant): (u32, &TenantId), dice: &mut Dice) -> Comman
     .into()
 }
 
-/// All timed schedules have the same nominal times, so that their runs meet in joins.
+/// Plans the next minute. All timed schedules share their scheduled times, so that a child can match runs of several
+/// parents.
 fn plan(cursor: Timestamp) -> Plan {
     let at = cursor.plus(MINUTE);
     let next = Some(Next {
@@ -296,7 +297,7 @@ fn hosts((no, tenant): (u32, &TenantId), dice: &mut Dice) -> Command {
     NoteHosts { tenant, workers }.into()
 }
 
-/// Replays an execution of a group that has ended, mostly a dead letter.
+/// Replays a finished execution of a batch or schedule, usually a dead letter.
 fn replay(model: &Model, dice: &mut Dice) -> Option<Command> {
     let force = dice.once_in(5);
     let mut ended = work::ended(model);

@@ -1,4 +1,4 @@
-//! Commands that change a tenant's indexed labels and advance the pass.
+//! Generates random commands that change a tenant's indexed labels and advance the indexing.
 
 use super::{Dice, tenant};
 use crate::label_index::STEP_ROWS;
@@ -8,7 +8,7 @@ use punctual_model::command::Command;
 use punctual_model::label_index::{AdvanceLabelIndex, PutIndexedLabels};
 
 pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
-    // Half of the rows, because the commands before this one in the entry may add executions.
+    // Use only half of a step's row limit, because earlier commands in the entry may add executions.
     if dice.once_in(2) && model.open.len() + model.history.len() < STEP_ROWS / 2 {
         let tenant = TenantNo(1 + dice.small(2));
         return AdvanceLabelIndex { tenant }.into();

@@ -1,4 +1,4 @@
-//! Commands that hold work back.
+//! Generates random commands that set concurrency limits and throttles.
 
 use super::{Dice, key, kind, queue, rate, set_pause, tenant, work};
 use crate::reference::Model;
@@ -62,7 +62,8 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
     }
 }
 
-/// The next entry of a history of dense work under limits. In ordinary ones too few leases meet at one key.
+/// Generates the next log entry for a test focused on limits. In ordinary sequences, too few leases compete for one
+/// key.
 pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);

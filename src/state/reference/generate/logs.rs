@@ -1,4 +1,4 @@
-//! Commands that append, limit and delete logs, with references that are right and wrong.
+//! Generates random commands that append to, limit and delete job logs, with valid and invalid references.
 
 use super::{Dice, queue, work};
 use crate::logs::read::compress;

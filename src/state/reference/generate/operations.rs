@@ -1,4 +1,4 @@
-//! Commands about operations, with steps that are right and wrong.
+//! Generates random commands for bulk operations, with valid and invalid steps.
 
 use super::{Dice, queue, schedules, tenant, work};
 use crate::reference::Model;
@@ -73,7 +73,7 @@ fn create(dice: &mut Dice) -> CreateOperation {
     }
 }
 
-/// What a person might do by hand.
+/// Generates one item of a bulk operation from a random user command.
 fn item(model: &Model, dice: &mut Dice) -> OperationItem {
     loop {
         if dice.once_in(4) {

@@ -1,4 +1,4 @@
-//! Commands that record membership changes and scheduled backups.
+//! Generates random commands that record membership changes and scheduled backups.
 
 use super::{Dice, Model};
 use punctual_model::cluster::BackupAttempt;

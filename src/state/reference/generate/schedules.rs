@@ -1,4 +1,4 @@
-//! Commands about schedules.
+//! Generates random commands for schedules, calendars and time zone data.
 
 use super::{Dice, expect, kind, queue, tenant};
 use crate::reference::{Model, Planned};
@@ -20,7 +20,7 @@ use punctual_model::schedule::{
 
 const MINUTE: Millis = Millis::minutes(1);
 
-/// A schedule's name with what the model knows of it.
+/// A schedule's name, with its state in the model if it exists.
 struct Target<'m> {
     tenant: TenantId,
     number: u32,
@@ -41,7 +41,7 @@ fn target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
     }
 }
 
-/// Mostly one that exists.
+/// Picks a random schedule, usually one that exists.
 fn known_target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
     for _ in 0..4 {
         let target = target(model, dice);
@@ -103,7 +103,7 @@ pub(super) fn backfill(model: &Model, dice: &mut Dice) -> BackfillOccurrence {
     }
 }
 
-/// What a planner read: mostly what is there.
+/// Generates the schedule state that a command expects. It is usually current, and sometimes wrong.
 fn seen(known: Option<&Planned>, dice: &mut Dice) -> Option<Seen> {
     let mut seen = known.map(Planned::seen);
     match dice.below(30) {
@@ -126,7 +126,7 @@ fn seen(known: Option<&Planned>, dice: &mut Dice) -> Option<Seen> {
     seen
 }
 
-/// A plan that leads on from `cursor`, or now and then back.
+/// Generates a plan that continues from `cursor`, or occasionally an invalid one that goes backwards.
 fn plan(cursor: Timestamp, dice: &mut Dice) -> Plan {
     let cursor = if dice.once_in(25) {
         cursor.minus(Millis(1))
@@ -262,7 +262,7 @@ pub(super) fn skip(
     }
 }
 
-/// Decisions after `from`, mostly in order, and where they end.
+/// Generates firing steps after `from`, usually in order. Also returns the last step's time.
 fn steps(from: Timestamp, dice: &mut Dice) -> (Vec<Step>, Timestamp) {
     let mut at = from;
     let mut steps = Vec::new();

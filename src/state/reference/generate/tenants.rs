@@ -1,4 +1,4 @@
-//! Commands about the end of tenants, their retention, and the change feed.
+//! Generates random commands for tenant deletion, tenant retention and the change feed.
 
 use super::{Dice, expect, tenant};
 use crate::reference::Model;
@@ -48,7 +48,7 @@ pub(in crate::reference) fn delete(model: &Model, dice: &mut Dice) -> DeleteTena
     }
 }
 
-/// Now and then the next step of a deletion that is under way.
+/// Sometimes generates the next step of a tenant deletion in progress.
 pub(super) fn step(model: &Model, dice: &mut Dice) -> Option<Command> {
     let operation = model.tenants.values().find_map(|row| row.deletion)?;
     let seen = model.operations[&operation].steps;

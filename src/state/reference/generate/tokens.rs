@@ -1,4 +1,4 @@
-//! Tokens: created, given another secret, minted by others, revoked, used.
+//! Generates random commands that create, rotate, derive, revoke and use API tokens.
 
 use super::{Dice, Model, expect};
 use punctual_base::feature;

@@ -1,4 +1,4 @@
-//! Commands about executions and leases.
+//! Generates random commands for executions and leases.
 
 use super::{Dice, due_entries, expect, key, kind, queue, tenant};
 use crate::reference::{Model, Open, Record};
@@ -160,7 +160,7 @@ pub(super) fn execution(model: &Model, dice: &mut Dice) -> ExecutionCommand {
     }
 }
 
-/// Mostly a dead letter.
+/// Picks a random execution, usually a dead letter.
 fn dead_letter(model: &Model, dice: &mut Dice) -> (TenantId, ExecutionId) {
     let mut done = ended(model);
     done.retain(|row| row.state == ExecutionState::DeadLettered);
@@ -284,7 +284,7 @@ fn grant(model: &Model, dice: &mut Dice) -> LeaseCommand {
     })
 }
 
-/// A lease that lives, or one that has ended, or one that never was; with its worker.
+/// Picks a live, ended or nonexistent lease, and returns it with its tenant and worker.
 pub(super) fn reference(model: &Model, dice: &mut Dice) -> (TenantNo, LeaseRef, WorkerId) {
     let live: Vec<_> = model
         .open

@@ -1,8 +1,10 @@
-//! The shapes of all stored and logged types, one line for each struct and variant. `tests/golden/shapes.txt` holds the shapes
-//! up to feature level 2. `shapes3.txt` and `shapes4.txt` hold the lines that differ at those levels. Only the last file changes.
+//! Tests that the definitions of stored and logged types only grow. `tests/golden/shapes.txt` has one line for each
+//! struct and variant up to feature level 2. `shapes3.txt` and `shapes4.txt` hold the lines that differ at those
+//! levels. Only the last file may change.
 //!
-//! Types only grow, and what grew has a row in [`ADDED`], by which old bytes are read: a field that was moved, renamed,
-//! retyped or forgotten there fails here. `cargo test -p punctual-state golden -- --ignored` writes the file, never against that rule.
+//! Each addition needs a row in [`ADDED`], which is used to decode old bytes. A field that is moved, renamed, retyped
+//! or missing from that table fails the test. `cargo test -p punctual-state golden -- --ignored` rewrites the last
+//! file, but only if these rules hold.
 
 use std::fmt::Debug;
 use std::fs;
@@ -19,7 +21,7 @@ use punctual_model::control::PlanStatus;
 /// Newest first, so that the first line of each name is its latest released shape.
 const RELEASED_SHAPES: [&str; 2] = ["shapes3.txt", "shapes.txt"];
 const SHAPES: &str = "shapes4.txt";
-/// Values looked at for each type, and outcomes, whose variants lie deeper: enough to see all of them.
+/// Number of random samples needed to see every variant of a type. Outcomes are nested more deeply, and need more.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
 
@@ -29,7 +31,7 @@ fn present() -> Vec<String> {
         let _: Outcome = sampler.value().expect("a value");
     }
     for _ in 0..VALUES_SEEN {
-        // These lie too deep in an outcome for all their variants to be met there.
+        // Sample these types directly. They are nested too deeply in `Outcome` for all their variants to appear there.
         let _: (ControlRefusal, PlanStatus, Quota, Refusal) = sampler.value().expect("a value");
         for (kind, ..) in KINDS {
             with_stored!(*kind, Row => {
@@ -63,7 +65,7 @@ fn grown() -> Vec<String> {
     now
 }
 
-/// What of `now` is no growth of `then`.
+/// Lists the incompatible differences between the old shapes `then` and the current shapes `now`.
 fn broken(then: &[String], now: &[String]) -> Vec<String> {
     let name = |line: &str| line.split(['@', ' ']).next().map(str::to_owned);
     let line_of = |lines: &[String], wanted: &str| {
@@ -120,7 +122,7 @@ fn only_marked_growth_is_growth() {
     }
 }
 
-/// Any value of a stored type comes back from both formats, and no cut or flipped bytes do harm.
+/// Checks that a random value round-trips through both formats, and that truncated or corrupted bytes cause no panic.
 fn comes_back<T: Stored + PartialEq + Debug>(sampler: &mut Sampler) {
     let row: T = sampler.value().expect("a value");
     let bytes = value::encode(&row).expect("encodes");

@@ -1,4 +1,4 @@
-//! The rows of batches, chains and hosts, from the model and from a store.
+//! Converts the batches, chains and hosts of the model and of a store to a comparable form.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use punctual_store::{Family, View};
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Groups {
     batches: Named<JobBatch>,
-    /// By the batch's id, a zero, and the member's name.
+    /// Batch members, keyed by the batch's id, a zero byte, and the member's name.
     members: Named<Member>,
     follow_ups: Named<Vec<FollowUp>>,
     followers: Named<BTreeSet<ScheduleId>>,
@@ -81,7 +81,7 @@ impl Groups {
     }
 }
 
-/// The next step of every batch and join.
+/// Returns the due entry for the next step of every batch and join.
 pub(super) fn due(model: &Model) -> impl Iterator<Item = DueEntry> {
     let batches = model.batches.iter();
     let batches = batches.map(|(name, group)| (name, group.row.due_key, DueKind::Batch));

@@ -1,4 +1,4 @@
-//! Apply against the model, over histories with chains, batches and runs on every host.
+//! Compares the real state machine with the reference model on chains, batches and runs on every host.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
 use punctual_store::MemStore;
 
-/// What the histories must reach, so that a generator that stops reaching something is noticed.
+/// The cases that the random tests must cover, to detect when the generator stops producing one.
 const REACHED: [&str; 19] = [
     "BatchClosed",
     "BatchNotFound",

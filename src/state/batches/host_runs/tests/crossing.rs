@@ -1,4 +1,4 @@
-//! Runs on every host that meet cancellations, limits, dying hosts and late replays.
+//! Tests how runs on every host interact with cancellations, limits, dead hosts and late replays.
 
 use super::*;
 use crate::testkit::a_pause;
