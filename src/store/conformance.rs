@@ -1,11 +1,7 @@
-//! One suite of behaviours for every implementation of [`StateStore`].
+//! Provides a test suite that every [`StateStore`] must pass, so that the simulation's memory store behaves like the
+//! RocksDB store. [`conformance_suite`] generates the tests for one store.
 //!
-//! Purpose: the memory store, which simulation trusts, and the RocksDB store, which users trust,
-//! must not differ.
-//! Callers: `mem/tests.rs` and `rocks/tests.rs`, through [`conformance_suite`]; every behaviour
-//! becomes one test of each store.
-//! Order of reading: this file holds the subject and small checks; `reads`, `writes`, `transfer`
-//! and `histories` hold the behaviours.
+//! This file has the fixture trait and helper functions. The submodules have the test cases.
 
 #![allow(
     missing_docs,
@@ -30,15 +26,14 @@ pub mod reads;
 pub mod transfer;
 pub mod writes;
 
-/// A store under test.
+/// Creates and restarts the stores that the conformance suite tests.
 pub trait Subject: Sized {
-    /// The implementation.
+    /// The store implementation under test.
     type Store: StateStore;
 
-    /// How many random histories it is worth running (opening a store on disk costs much more).
+    /// Number of random operation sequences to run. Stores on disk use fewer, because they are slow to open.
     const HISTORIES: u32;
 
-    /// A subject with no store yet.
     fn new() -> Self;
 
     /// A new empty store.
@@ -49,7 +44,7 @@ pub trait Subject: Sized {
     fn restart(&self, store: Arc<Self::Store>) -> Arc<Self::Store>;
 }
 
-/// Makes one test of each behaviour for the subject.
+/// Generates one test for each conformance case, using the given fixture type.
 #[macro_export]
 macro_rules! conformance_suite {
     ($subject:ty) => {
@@ -91,10 +86,10 @@ macro_rules! conformance_suite {
     };
 }
 
-/// What a store should hold.
+/// The expected contents of a store.
 pub type Model = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
 
-/// A pair as scans give it.
+/// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// Writes `batch` to the model as a store would.
@@ -117,7 +112,7 @@ pub fn puts(family: Family, rows: &[(&[u8], &[u8])]) -> WriteBatch {
     batch
 }
 
-/// The pairs of `range`.
+/// Collects the keys and values in `range`.
 pub fn scan(view: &dyn View, family: Family, range: &KeyRange, direction: Direction) -> Vec<Pair> {
     let mut pairs = Vec::new();
     view.scan(family, range, direction, &mut |key, value| {
@@ -128,7 +123,7 @@ pub fn scan(view: &dyn View, family: Family, range: &KeyRange, direction: Direct
     pairs
 }
 
-/// Everything in `view`.
+/// Collects all rows of all column families.
 pub fn contents(view: &dyn View) -> Model {
     let all = KeyRange::prefix(b"");
     let mut model = Model::new();

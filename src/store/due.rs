@@ -1,18 +1,16 @@
-//! The due index: where the next event of each schedule and execution is stored, bucketed by time.
+//! Encodes the keys of the due index, which stores the next event of each schedule and execution in time buckets.
 //!
-//! Purpose: families and keys of [`DueEntry`]. Callers: `state` writes, `leader` scans, `node` drops what lies below a
-//! watermark.
-//! Invariant: shard = tenant number modulo [`SHARDS`], fixed in the format.
+//! Invariant: an entry's shard is its tenant number modulo [`SHARDS`]. This is part of the storage format.
 
 use crate::Family;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
-/// Shards of every bucket.
+/// Number of shards in each time bucket.
 pub const SHARDS: u8 = 64;
 
-/// The family of a level.
+/// The column family that stores a level of the due index.
 #[must_use]
 pub const fn family(level: Level) -> Family {
     match level {
@@ -34,7 +32,7 @@ pub fn encode(entry: &DueEntry) -> Vec<u8> {
     key
 }
 
-/// Reads a stored key of `level`; `None` when it is not one.
+/// Decodes a stored key of `level`, or returns `None` if it is malformed.
 #[must_use]
 pub fn decode(level: Level, key: &[u8]) -> Option<DueEntry> {
     let (_bucket, rest) = key.split_at_checked(4)?;
@@ -60,7 +58,7 @@ pub fn shard(tenant: TenantNo) -> u8 {
     u8::try_from(tenant.0 % u32::from(SHARDS)).unwrap_or(0)
 }
 
-/// The smallest possible key in `shard` of the bucket of `at` with time `at` or later.
+/// The key at which to start scanning `shard` for entries due at or after `at`, within the bucket of `at`.
 #[must_use]
 pub fn seek(level: Level, shard: u8, at: Timestamp) -> Vec<u8> {
     let mut key = Vec::with_capacity(48);

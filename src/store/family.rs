@@ -1,12 +1,8 @@
-//! The fixed families of keys.
+//! Defines the store's ten column families, and an array with one value for each.
 //!
-//! Purpose: name the ten column families once, and hold one thing for each of them without hashing.
-//! Callers: everything that touches the store.
-//! Invariant: the numbers run from 0 without a gap, in the order of [`Family::ALL`] (a test says
-//! so).
+//! Invariant: the families are numbered from 0 without gaps, in the order of [`Family::ALL`].
 
-/// The fixed families (column families in RocksDB). Created once, never added or dropped while
-/// running.
+/// A column family of the store. All are created with the store, and none is added or dropped later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Family {
@@ -15,21 +11,21 @@ pub enum Family {
     Meta = 0,
     /// Hot records: schedules, open executions, live leases.
     Live = 1,
-    /// Payloads over the inline bound, and the logs of jobs.
+    /// Payloads too large to store inline, and job logs.
     Body = 2,
-    /// Ready lines and keyed (parked) lines.
+    /// Ready queues, and the lists of jobs parked at concurrency keys.
     Lines = 3,
-    /// Due within the hour at insert; bucket = one minute.
+    /// Due index entries that were due within an hour when written, in one-minute buckets.
     DueMinute = 4,
-    /// Due within two days at insert; bucket = one hour.
+    /// Due index entries that were due within two days when written, in one-hour buckets.
     DueHour = 5,
-    /// Due within two months at insert; bucket = one day.
+    /// Due index entries that were due within two months when written, in one-day buckets.
     DueDay = 6,
-    /// Everything later; bucket = thirty days.
+    /// All later due index entries, in thirty-day buckets.
     DueFar = 7,
-    /// Final executions and ledgers, by retention class and day.
+    /// Finished executions and occurrence history, by retention class and time bucket.
     History = 8,
-    /// Idempotency answers, chosen-id pointers, unique keys.
+    /// Idempotency records, the index of client-chosen execution ids, and unique keys.
     Keys = 9,
 }
 
@@ -74,7 +70,7 @@ impl Family {
 pub struct PerFamily<T>([T; Family::COUNT]);
 
 impl<T> PerFamily<T> {
-    /// Builds each part from its family.
+    /// Calls `build` to create each column family's value.
     ///
     /// # Errors
     /// The first error of `build`.
@@ -94,20 +90,18 @@ impl<T> PerFamily<T> {
         ]))
     }
 
-    /// The part of `family`.
     #[must_use]
     pub const fn get(&self, family: Family) -> &T {
         // In bounds: the numbers of the families are 0..COUNT.
         &self.0[family as usize]
     }
 
-    /// The part of `family`, to change.
     #[must_use]
     pub const fn get_mut(&mut self, family: Family) -> &mut T {
         &mut self.0[family as usize]
     }
 
-    /// Each family with its part.
+    /// Iterates over the column families and their values.
     pub fn iter(&self) -> impl Iterator<Item = (Family, &T)> {
         Family::ALL.into_iter().zip(&self.0)
     }

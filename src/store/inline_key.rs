@@ -1,14 +1,15 @@
-//! A key for ordered maps in memory, which is compared without following a pointer or calling `memcmp`.
+//! Provides a key type for in-memory ordered maps. Short keys are compared without following a pointer or calling
+//! `memcmp`.
 
 use std::cmp::Ordering;
 use std::ops::{Bound, Deref};
 
 use crate::KeyRange;
 
-/// Fits the keys of executions with generated ids, in every column family.
+/// Large enough for the keys of executions with generated ids, in every column family.
 const INLINE_BYTES: usize = 40;
 
-/// Sorts as its bytes do.
+/// A byte string with an inline prefix. It sorts in the same order as its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InlineKey {
     /// The first bytes, padded with zeros.

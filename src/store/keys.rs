@@ -1,8 +1,9 @@
-//! Every stored key outside the due families.
+//! Builds every stored key outside the due index. `STORAGE.md` documents the same layout. Names such as `meta` and
+//! `live` in the comments are column families.
 //!
-//! Purpose: the one place that lays out keys; `STORAGE.md` lists the same. Callers: `state`, `leader`, `api`.
-//! Invariants: numbers are big-endian, so keys sort as their parts do; a name inside a key is last, or ends with a
-//! zero byte (no name holds one).
+//! Invariants:
+//! 1. Numbers are big-endian, so keys sort in the order of their parts.
+//! 2. A name in a key comes last or ends with a zero byte, which no name contains.
 
 mod almanac;
 pub mod control;
@@ -20,67 +21,67 @@ use punctual_model::command::admin::PauseScope;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::SkipReason;
 
-/// `meta`: applied position and log time.
+/// Key of the applied position and log time, in the `meta` column family.
 pub const APPLIED: &[u8] = b"A";
-/// `meta`: membership, as raft's own bytes.
+/// Key of the encoded Raft membership, in the `meta` column family.
 pub const MEMBERSHIP: &[u8] = b"M";
-/// `meta`: the cluster's singleton state.
+/// Key of the cluster-wide state, in the `meta` column family.
 pub const CLUSTER: &[u8] = b"C";
 
-/// First byte of a tenant's row in `meta`.
+/// First key byte for a tenant's row, in the `meta` column family.
 pub const TENANT: u8 = b'T';
-/// First byte of a tenant's usage in `meta`.
+/// First key byte for a tenant's usage, in the `meta` column family.
 pub const USAGE: u8 = b't';
-/// First byte of a queue's row in `meta`.
+/// First key byte for a queue's row, in the `meta` column family.
 pub const QUEUE: u8 = b'Q';
-/// First byte of a deleted queue's name in `meta`.
+/// First key byte for a deleted queue's name, in the `meta` column family.
 pub const DELETED_QUEUE: u8 = b'q';
-/// First byte of a token in `meta`.
+/// First key byte for an API token, in the `meta` column family.
 pub const TOKEN: u8 = b'a';
-/// First byte of an operation in `meta`.
+/// First key byte for a bulk operation, in the `meta` column family.
 pub const OPERATION: u8 = b'o';
-/// First byte of a brake in `meta`.
+/// First key byte for a circuit breaker, in the `meta` column family.
 pub const BRAKE: u8 = b'b';
-/// First byte of a channel in `meta`.
+/// First key byte for a notification channel, in the `meta` column family.
 pub const CHANNEL: u8 = b'd';
-/// First byte of a line's counts in `meta`.
+/// First key byte for a tenant's job counts in a queue, in the `meta` column family.
 pub const COUNTS: u8 = b'c';
-/// First byte of a concurrency key's state in `meta`.
+/// First key byte for a concurrency key's state, in the `meta` column family.
 pub const KEY_STATE: u8 = b'K';
-/// First byte of a throttle in `meta`.
+/// First key byte for a throttle, in the `meta` column family.
 pub const THROTTLE: u8 = b'w';
-/// First byte of a schedule's definition in `live`.
+/// First key byte for a schedule's definition, in the `live` column family.
 pub const SCHEDULE: u8 = b'S';
-/// First byte of a schedule's status in `live`.
+/// First key byte for a schedule's status, in the `live` column family.
 pub const STATUS: u8 = b's';
-/// First byte of an earlier definition in `live`.
+/// First key byte for a schedule's earlier definition, in the `live` column family.
 pub const GENERATION: u8 = b'G';
-/// First byte of an open execution in `live`.
+/// First key byte for an open execution, in the `live` column family.
 pub const EXECUTION: u8 = b'E';
-/// First byte of a live lease in `live`.
+/// First key byte for a live lease, in the `live` column family.
 pub const LEASE: u8 = b'L';
-/// First byte of a ready line in `lines`.
+/// First key byte for a ready job, in the `lines` column family.
 pub const READY: u8 = b'R';
-/// First byte of a parked line in `lines`.
+/// First key byte for a parked job, in the `lines` column family.
 pub const PARKED: u8 = b'P';
-/// First byte of an idempotency answer in `keys`.
+/// First key byte for an idempotency record, in the `keys` column family.
 pub const IDEMPOTENCY: u8 = b'I';
-/// First byte of a chosen id's pointer in `keys`.
+/// First key byte for a client-chosen execution id, in the `keys` column family.
 pub const POINTER: u8 = b'X';
-/// First byte of a unique key's holder in `keys`.
+/// First key byte for a unique key's holder, in the `keys` column family.
 pub const UNIQUE: u8 = b'U';
-/// How long answers are put into one bucket.
+/// Time span of one bucket of idempotency records.
 const IDEMPOTENCY_SPAN: Millis = Millis::hours(12);
-/// Tag of a final execution in `history`.
+/// Key tag for a finished execution, in the `history` column family.
 pub const FINAL: u8 = b'E';
-/// Tag of a ledger row in `history`.
+/// Key tag for an occurrence history row, in the `history` column family.
 pub const LEDGER: u8 = b'O';
-/// Tag of an audit record in `history`.
+/// Key tag for an audit record, in the `history` column family.
 pub const AUDIT: u8 = b'A';
-/// Tag of a group of dead letters in `history`.
+/// Key tag for a group of dead letters, in the `history` column family.
 pub const DEAD_GROUP: u8 = b'G';
 
-/// Stands where the reason of a skip stands, in the ledger row of an execution that was fired by hand.
+/// Marks a manually started run in an occurrence history key, in the byte where a skip record has its reason.
 const MANUAL: u8 = u8::MAX;
 
 fn with_u32(tag: u8, number: u32) -> Vec<u8> {
@@ -100,63 +101,63 @@ fn push_time(key: &mut Vec<u8>, at: Timestamp) {
     key.extend_from_slice(&at.since(Timestamp::MIN).0.to_be_bytes());
 }
 
-/// `meta`: a tenant.
+/// Key of a tenant, in the `meta` column family.
 #[must_use]
 pub fn tenant(no: TenantNo) -> Vec<u8> {
     with_u32(TENANT, no.0)
 }
 
-/// `meta`: a tenant's usage.
+/// Key of a tenant's usage, in the `meta` column family.
 #[must_use]
 pub fn usage(no: TenantNo) -> Vec<u8> {
     with_u32(USAGE, no.0)
 }
 
-/// `meta`: a queue.
+/// Key of a queue, in the `meta` column family.
 #[must_use]
 pub fn queue(no: QueueNo) -> Vec<u8> {
     with_u32(QUEUE, no.0)
 }
 
-/// `meta`: the name of a deleted queue.
+/// Key of the name of a deleted queue, in the `meta` column family.
 #[must_use]
 pub fn deleted_queue(no: QueueNo) -> Vec<u8> {
     with_u32(DELETED_QUEUE, no.0)
 }
 
-/// `meta`: a token.
+/// Key of an API token, in the `meta` column family.
 #[must_use]
 pub fn token(id: &TokenId) -> Vec<u8> {
     [&[TOKEN], id.as_str().as_bytes()].concat()
 }
 
-/// `meta`: a throttle.
+/// Key of a throttle, in the `meta` column family.
 #[must_use]
 pub fn throttle(scope: &PauseScope) -> Vec<u8> {
     let (noun, name) = scope.words();
     [&[THROTTLE], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
-/// `meta`: a channel.
+/// Key of a notification channel, in the `meta` column family.
 #[must_use]
 pub fn channel(tenant: TenantNo, name: &str) -> Vec<u8> {
     named(CHANNEL, tenant, name)
 }
 
-/// `meta`: a brake.
+/// Key of a circuit breaker, in the `meta` column family.
 #[must_use]
 pub fn brake(scope: &BrakeScope) -> Vec<u8> {
     let (noun, name) = (scope.noun(), scope.name());
     [&[BRAKE], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
-/// `meta`: an operation.
+/// Key of a bulk operation, in the `meta` column family.
 #[must_use]
 pub fn operation(id: OperationId) -> Vec<u8> {
     [&[OPERATION], id.0.number().to_be_bytes().as_slice()].concat()
 }
 
-/// `meta`: counts of one tenant in one queue.
+/// Key of a tenant's job counts in one queue, in the `meta` column family.
 #[must_use]
 pub fn counts(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     let mut key = with_u32(COUNTS, queue.0);
@@ -164,25 +165,25 @@ pub fn counts(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     key
 }
 
-/// `meta`: a concurrency key's state.
+/// Key of a concurrency key's state, in the `meta` column family.
 #[must_use]
 pub fn key_state(tenant: TenantNo, key: &str) -> Vec<u8> {
     named(KEY_STATE, tenant, key)
 }
 
-/// `live`: a schedule's definition.
+/// Key of a schedule's definition, in the `live` column family.
 #[must_use]
 pub fn schedule(tenant: TenantNo, id: &ScheduleId) -> Vec<u8> {
     named(SCHEDULE, tenant, id.as_str())
 }
 
-/// `live`: a schedule's status.
+/// Key of a schedule's status, in the `live` column family.
 #[must_use]
 pub fn status(tenant: TenantNo, id: &ScheduleId) -> Vec<u8> {
     named(STATUS, tenant, id.as_str())
 }
 
-/// `live`: every earlier definition of a schedule, by number.
+/// Key prefix of a schedule's earlier definitions, in the `live` column family.
 #[must_use]
 pub fn generations(tenant: TenantNo, id: &ScheduleId, incarnation: u64) -> Vec<u8> {
     let mut key = named(GENERATION, tenant, id.as_str());
@@ -191,7 +192,7 @@ pub fn generations(tenant: TenantNo, id: &ScheduleId, incarnation: u64) -> Vec<u
     key
 }
 
-/// `live`: one earlier definition of a schedule.
+/// Key of one earlier definition of a schedule, in the `live` column family.
 #[must_use]
 pub fn generation(tenant: TenantNo, id: &ScheduleId, incarnation: u64, generation: u64) -> Vec<u8> {
     let mut key = generations(tenant, id, incarnation);
@@ -199,25 +200,25 @@ pub fn generation(tenant: TenantNo, id: &ScheduleId, incarnation: u64, generatio
     key
 }
 
-/// `live`: an open execution.
+/// Key of an open execution, in the `live` column family.
 #[must_use]
 pub fn execution(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
     named(EXECUTION, tenant, id.as_str())
 }
 
-/// `live`: a live lease.
+/// Key of a live lease, in the `live` column family.
 #[must_use]
 pub fn lease(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
     named(LEASE, tenant, id.as_str())
 }
 
-/// `body`: a payload over the inline bound.
+/// Key of a payload too large to store inline, in the `body` column family.
 #[must_use]
 pub fn body(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
     named(EXECUTION, tenant, id.as_str())
 }
 
-/// `lines`: everything ready of one tenant in one queue.
+/// Key prefix of a tenant's ready jobs in one queue, in the `lines` column family.
 #[must_use]
 pub fn ready_line(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     let mut key = with_u32(READY, queue.0);
@@ -225,7 +226,7 @@ pub fn ready_line(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     key
 }
 
-/// The part of a line's key that orders it: priority descending, then time, then id.
+/// Encodes the suffix that orders ready and parked jobs: priority descending, then time, then id.
 #[must_use]
 pub fn line_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
     let mut key = Vec::with_capacity(9 + id.as_str().len());
@@ -235,7 +236,7 @@ pub fn line_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
     key
 }
 
-/// Reads [`line_order`] back.
+/// Decodes a suffix made by [`queue_order`].
 #[must_use]
 pub fn decode_line_order(order: &[u8]) -> Option<(u8, Timestamp, ExecutionId)> {
     let (rank, rest) = order.split_first()?;
@@ -249,7 +250,7 @@ pub fn decode_line_order(order: &[u8]) -> Option<(u8, Timestamp, ExecutionId)> {
     ))
 }
 
-/// `lines`: one ready execution.
+/// Key of one ready execution, in the `lines` column family.
 #[must_use]
 pub fn ready(
     queue: QueueNo,
@@ -263,7 +264,7 @@ pub fn ready(
     key
 }
 
-/// `lines`: everything parked at one concurrency key.
+/// Key prefix of the jobs parked at one concurrency key, in the `lines` column family.
 #[must_use]
 pub fn parked_line(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
     let mut key = named(PARKED, tenant, concurrency_key);
@@ -271,7 +272,7 @@ pub fn parked_line(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
     key
 }
 
-/// `lines`: one parked execution.
+/// Key of one parked execution, in the `lines` column family.
 #[must_use]
 pub fn parked(
     tenant: TenantNo,
@@ -285,7 +286,7 @@ pub fn parked(
     key
 }
 
-/// `keys`: an idempotency answer. `bucket` counts twelve-hour spans ([`idempotency_bucket`]).
+/// Key of an idempotency record in the `keys` column family. `bucket` comes from [`idempotency_bucket`].
 #[must_use]
 pub fn idempotency(bucket: u32, tenant: TenantNo, hash: &[u8; 16]) -> Vec<u8> {
     let mut key = with_u32(IDEMPOTENCY, bucket);
@@ -300,7 +301,7 @@ pub fn idempotency_bucket_start(bucket: u32) -> Vec<u8> {
     with_u32(IDEMPOTENCY, bucket)
 }
 
-/// The twelve-hour span that holds `at`.
+/// The number of the twelve-hour bucket that contains `at`.
 #[must_use]
 pub fn idempotency_bucket(at: Timestamp) -> u32 {
     let from = at.since(Timestamp::MIN).0;
@@ -314,7 +315,8 @@ pub fn idempotency_bucket_begins(bucket: u32) -> Timestamp {
     Timestamp::MIN.plus(Millis(from))
 }
 
-/// `keys`: the tenants in which a caller chose `id`; id first, so that a worker's call finds them.
+/// Key that records a client-chosen execution id, in the `keys` column family. The id precedes the tenant, because
+/// workers' requests name no tenant.
 #[must_use]
 pub fn pointer(id: &ExecutionId, tenant: TenantNo) -> Vec<u8> {
     let mut key = pointer_prefix(id);
@@ -322,7 +324,7 @@ pub fn pointer(id: &ExecutionId, tenant: TenantNo) -> Vec<u8> {
     key
 }
 
-/// Prefix of [`pointer`] over all tenants.
+/// Key prefix that finds a client-chosen execution id in all tenants.
 #[must_use]
 pub fn pointer_prefix(id: &ExecutionId) -> Vec<u8> {
     let mut key = vec![POINTER];
@@ -331,7 +333,7 @@ pub fn pointer_prefix(id: &ExecutionId) -> Vec<u8> {
     key
 }
 
-/// `keys`: the open execution that holds a unique key.
+/// Key of the row that names the open execution with a given unique key, in the `keys` column family.
 #[must_use]
 pub fn unique(tenant: TenantNo, unique_key: &str) -> Vec<u8> {
     named(UNIQUE, tenant, unique_key)
@@ -346,7 +348,7 @@ fn history(class: RetentionClass, bucket: u32, tenant: TenantNo, tag: u8) -> Vec
     key
 }
 
-/// `history`: everything in one bucket of a class.
+/// Key prefix of one bucket of a retention class, in the `history` column family.
 #[must_use]
 pub fn history_bucket(class: RetentionClass, bucket: u32) -> Vec<u8> {
     let mut key = vec![class.0];
@@ -354,7 +356,7 @@ pub fn history_bucket(class: RetentionClass, bucket: u32) -> Vec<u8> {
     key
 }
 
-/// `history`: a final execution, in the bucket of its end.
+/// Key of a finished execution, bucketed by its end time, in the `history` column family.
 #[must_use]
 pub fn final_execution(
     class: RetentionClass,
@@ -367,13 +369,13 @@ pub fn final_execution(
     key
 }
 
-/// `history`: all final executions of a tenant in one bucket.
+/// Key prefix of a tenant's finished executions in one bucket, in the `history` column family.
 #[must_use]
 pub fn final_prefix(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<u8> {
     history(class, bucket, tenant, FINAL)
 }
 
-/// `history`: the ledger of one schedule in one bucket.
+/// Key prefix of a schedule's occurrence history in one bucket, in the `history` column family.
 #[must_use]
 pub fn ledger_prefix(
     class: RetentionClass,
@@ -387,7 +389,7 @@ pub fn ledger_prefix(
     key
 }
 
-/// `history`: the ledger row of an execution that ended.
+/// Key of a finished run's occurrence history row, in the `history` column family.
 #[must_use]
 pub fn ledger(
     class: RetentionClass,
@@ -403,8 +405,8 @@ pub fn ledger(
     key
 }
 
-/// `history`: the ledger row of an execution that was made by hand: fired at `created_at`, or a replay of the nominal time
-/// `created_at`. It stands after whatever the rule names at that instant.
+/// Occurrence history key of a run that was started manually at `created_at`, or that replays that scheduled time. It
+/// sorts after the rule's own occurrence at the same time.
 #[must_use]
 pub fn ledger_manual(
     (class, bucket): (RetentionClass, u32),
@@ -419,8 +421,8 @@ pub fn ledger_manual(
     key
 }
 
-/// `history`: the ledger row of a run of skips that begins at `nominal_at`: after that of an execution of the same
-/// instant (a lost wall time may share it), by reason.
+/// Occurrence history key of consecutive skips that begin at `nominal_at`. It sorts by reason, after an execution with
+/// the same time, which is possible in a daylight saving gap.
 #[must_use]
 pub fn ledger_skip(
     (class, bucket): (RetentionClass, u32),
@@ -434,13 +436,13 @@ pub fn ledger_skip(
     key
 }
 
-/// `history`: the groups of a tenant's dead letters in one bucket.
+/// Key prefix of the groups of a tenant's dead letters in one bucket, in the `history` column family.
 #[must_use]
 pub fn dead_groups(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<u8> {
     history(class, bucket, tenant, DEAD_GROUP)
 }
 
-/// `history`: one group of dead letters.
+/// Key of one group of dead letters, in the `history` column family.
 #[must_use]
 pub fn dead_group(class: RetentionClass, bucket: u32, tenant: TenantNo, group: u64) -> Vec<u8> {
     let mut key = dead_groups(class, bucket, tenant);

@@ -1,15 +1,12 @@
-//! The store: ordered keys and values in a fixed set of families.
+//! Defines the ordered key-value store that the state machine uses, and the Raft log's interface. This crate has
+//! in-memory implementations for tests and simulation, and the `rocks` crate has the RocksDB ones. One conformance
+//! suite tests both stores.
 //!
-//! Purpose: the narrow interface that the state machine stands on, with two implementations under
-//! one conformance suite: memory (separate volatile and durable images, for tests and simulation)
-//! and RocksDB.
-//! Callers: `state` (through [`Txn`]), `leader` (through [`View`]), `raft` (checkpoints).
 //! Invariants:
-//! 1. Keys are compared as unsigned bytes; a scan sees each live key of its range once, in order.
-//! 2. [`StateStore::write`] is atomic over families and visible at once; it is durable after
-//!    [`StateStore::flush`], and after a crash the store holds a prefix of the writes, cut between
-//!    two of them.
-//! 3. One writer at a time (the apply thread); any number of readers.
+//! 1. Keys are compared as unsigned bytes. A scan sees each live key in its range once, in order.
+//! 2. [`StateStore::write`] is atomic across column families and visible immediately. It is durable after
+//!    [`StateStore::flush`]. After a crash, the store holds a prefix of the writes.
+//! 3. There is one writer at a time (the state machine's thread), and any number of readers.
 
 #![cfg_attr(
     test,
@@ -102,15 +99,15 @@ pub fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// Whether `name` can name a file of a checkpoint: letters, digits, `.`, `_`, `-`, not starting
-/// with a dot, at most 128 bytes. Nothing that leaves its directory passes.
+/// Whether `name` is a safe checkpoint file name, which cannot escape its directory: at most 128 letters, digits, `.`,
+/// `_` or `-`, not starting with a dot.
 #[must_use]
 pub fn is_plain_file_name(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     !name.starts_with('.') && (1..=128).contains(&name.len()) && name.bytes().all(plain)
 }
 
-/// Which way a scan walks.
+/// The order in which a scan visits keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From the first key of the range.
@@ -119,10 +116,10 @@ pub enum Direction {
     Backward,
 }
 
-/// What a scan calls for each pair; `Break` ends it.
+/// The callback that a scan calls with each key and value. `Break` ends the scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// Read access to one consistent or current image of the store. Reads may block on the disk.
+/// Read access to the store's current content or to a snapshot. Reads may block on the disk.
 pub trait View: Send + Sync {
     /// The value of `key`, or `None`.
     ///
@@ -136,28 +133,28 @@ pub trait View: Send + Sync {
     /// As [`View::get`].
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault>;
 
-    /// [`View::get`] that does not encode a row that is decoded in memory.
+    /// Like [`View::get`], but returns a row that is cached in decoded form without encoding it.
     ///
     /// # Errors
-    /// As [`View::get`].
+    /// See [`View::get`].
     fn row(&self, family: Family, key: &[u8]) -> Result<Option<Row>, Fault> {
         Ok(self.get(family, key)?.map(Row::from))
     }
 
-    /// [`View::multi_get`] that does not encode rows that are decoded in memory.
+    /// Like [`View::multi_get`], but returns rows that are cached in decoded form without encoding them.
     ///
     /// # Errors
-    /// As [`View::get`].
+    /// See [`View::get`].
     fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
         let values = self.multi_get(family, keys)?.into_iter();
         Ok(values.map(|value| value.map(Row::from)).collect())
     }
 
-    /// Visits the pairs of `range` in order until the end or `Break`. An engine error is never a
-    /// short scan.
+    /// Visits the keys and values of `range` in order, until the end or `Break`. A read error never silently ends the
+    /// scan.
     ///
     /// # Errors
-    /// As [`View::get`].
+    /// See [`View::get`].
     fn scan(
         &self,
         family: Family,
@@ -171,11 +168,12 @@ pub trait View: Send + Sync {
 /// earlier one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
-    /// In order of issue; `None` deletes.
+    /// The operations in order. A `None` value deletes the key.
     pub ops: Vec<(Family, InlineKey, Option<Row>)>,
     /// The ascending positions in `ops` of keys that are known not to exist before this batch. See [`Txn::insert`].
     pub new_keys: Vec<usize>,
-    /// Rows as they are before this batch, which will be read again soon. A store may ignore them. See [`Txn::share`].
+    /// A caching hint: rows from before this batch that will be read again soon. A store may ignore them. See
+    /// [`Txn::share`].
     pub unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
@@ -200,8 +198,8 @@ pub struct CheckpointFile {
     pub len: u64,
 }
 
-/// An immutable image of the store at one moment, readable file by file while writes go on.
-/// Dropping it frees what it pinned.
+/// An immutable copy of the store, which can be read file by file while writes continue. Dropping it releases its
+/// files.
 pub trait Checkpoint: Send + Sync {
     /// The files, sorted by name.
     fn files(&self) -> &[CheckpointFile];
@@ -213,22 +211,21 @@ pub trait Checkpoint: Send + Sync {
     /// [`Fault::Storage`].
     fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, Fault>;
 
-    /// Compares the rows in the files with their checksums, so that no damage of this disk is sent on. Reads the whole
-    /// image, once however often it is called. Blocks.
+    /// Verifies all rows against their checksums, so that local corruption is not sent to other nodes. Reads the whole
+    /// checkpoint, but only once. Blocks.
     ///
     /// # Errors
     /// [`Fault::Corrupt`], [`Fault::Storage`].
     fn verify(&self) -> Result<(), Fault>;
 
-    /// Reads the image itself (for the applied position that it holds).
+    /// Opens the checkpoint for reading, for example to find its applied log position.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     fn view(&self) -> Result<Arc<dyn View>, Fault>;
 }
 
-/// A place where the files of a checkpoint from another node are put together. Dropping it removes
-/// them.
+/// A staging area that collects the files of a checkpoint from another node. Dropping it deletes them.
 pub trait Staging: Send + Sync {
     /// Appends `bytes` to file `name` (created at the first call). Bytes arrive in order.
     ///
@@ -236,17 +233,17 @@ pub trait Staging: Send + Sync {
     /// [`Fault::Storage`]; [`Fault::Corrupt`] for a name that is not a plain file name.
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), Fault>;
 
-    /// Syncs what was received, opens it and reads through it (for its applied position).
+    /// Syncs the received files, opens them as a store, and returns a view of it.
     ///
     /// # Errors
-    /// [`Fault::Storage`]; [`Fault::Corrupt`] when it does not open as a store.
+    /// [`Fault::Storage`]; [`Fault::Corrupt`] if the files do not open as a store.
     fn seal(&mut self) -> Result<Arc<dyn View>, Fault>;
 
-    /// For the implementation's own downcast in [`StateStore::install`].
+    /// Lets [`StateStore::install`] downcast to the implementation's own type.
     fn into_any(self: Box<Self>) -> Box<dyn std::any::Any>;
 }
 
-/// The replicated state of one node. It holds nothing of the node itself.
+/// Stores one node's copy of the replicated state. It holds no node-specific data.
 pub trait StateStore: View + 'static {
     /// Applies `batch` atomically. Visible at once to every reader; durable after the next flush.
     ///
@@ -273,31 +270,30 @@ pub trait StateStore: View + 'static {
         None
     }
 
-    /// A consistent image that later writes do not change. Cheap; hold it for seconds, not hours.
+    /// A consistent view that later writes do not change. It is cheap to create, but hold it for seconds, not hours.
     fn snapshot(&self) -> Arc<dyn View>;
 
-    /// An image for sending. One is kept at a time by the caller.
+    /// Creates a checkpoint to send to another node. The caller keeps only one at a time.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     fn checkpoint(&self) -> Result<Arc<dyn Checkpoint>, Fault>;
 
-    /// An empty staging place. An earlier one that was not installed is removed.
+    /// Creates an empty staging area, which supersedes any earlier one that was not installed.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     fn stage(&self) -> Result<Box<dyn Staging>, Fault>;
 
-    /// Makes a sealed staging the content of this store, atomically: a kill at any step leaves the
-    /// old or the new content. Durable on return. Snapshots taken before keep the old content.
+    /// Atomically replaces the store's content with a sealed staging area. A crash at any step leaves the old or the
+    /// new content. Durable on return. Earlier snapshots keep the old content.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault>;
 
-    /// Hint: keys of `family` inside `range` are absent for every reader already (below a
-    /// replicated and flushed watermark); whole files of them may be deleted. Does nothing where
-    /// that is not worth it.
+    /// Hints that files which lie entirely within `range` may be deleted. A replicated and flushed watermark must
+    /// already hide those keys from every reader. The store may ignore the hint.
     ///
     /// # Errors
     /// [`Fault::Storage`].

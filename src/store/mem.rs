@@ -1,19 +1,13 @@
-//! The store in memory, with a durable image of its own.
+//! Implements an in-memory store for tests and the simulation, with fault injection. It loses the same data in a crash
+//! as a real store may: [`MemStore::crash`] keeps the flushed rows and a chosen prefix of the later writes.
 //!
-//! Purpose: a store for tests and simulation that loses on a crash what a real one may lose:
-//! [`MemStore::crash`] keeps the durable image and a chosen prefix of the writes since the last
-//! flush. Faults can be injected.
-//! Callers: tests, `raft-tests`.
 //! Invariants:
-//! 1. Visible content = durable image + every pending write, in order.
-//! 2. Everything is deterministic: no clock, randomness, thread or hash order.
-//! 3. A handle from before a crash refuses everything, as a dead process would.
+//! 1. The visible content equals the durable image plus all pending writes, in order.
+//! 2. The store is deterministic: it uses no clock, randomness, threads or hash order.
+//! 3. A handle that was created before a crash fails every operation.
 //!
-//! Images are persistent maps (`imbl`, B-trees shared node by node), so that a snapshot, a flush
-//! and a crash copy a few counts however many rows there are; version lists under a lock would need
-//! garbage collection and would hold the lock during scans.
-//!
-//! Tests: `mem/tests.rs` and the conformance suite.
+//! Images are persistent maps (`imbl` B-trees that share nodes), so a snapshot, flush or crash only updates a few
+//! reference counts. Version lists under a lock would need garbage collection, and would hold the lock during scans.
 
 mod image;
 mod transfer;
@@ -49,8 +43,8 @@ pub enum MemStep {
     Seal,
     /// [`StateStore::install`] before the switch: the old content stays.
     Install,
-    /// [`StateStore::install`] between the switch and its sync: a crash then keeps the old or the
-    /// new content, as the number of kept writes says (the switch counts as one).
+    /// [`StateStore::install`] after the switch to the new content, but before the sync. The switch counts as one
+    /// pending write, so a crash may keep either the old or the new content.
     InstallSync,
 }
 
@@ -59,7 +53,7 @@ pub enum MemStep {
 #[error("injected at {0:?}")]
 pub struct Injected(pub MemStep);
 
-/// The error inside the [`Fault::Storage`] that a handle from before a crash gives.
+/// The source of the [`Fault::Storage`] that is returned when a handle is used after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process that held this store has crashed")]
 pub struct Crashed;
@@ -70,17 +64,17 @@ enum Pending {
     Replace(Box<Image>),
 }
 
-/// What survives the process: both images and the writes between them.
+/// The simulated disk, which outlives the process: the visible rows, the durable rows and the unflushed writes.
 #[derive(Default)]
 struct Disk {
     visible: Image,
     durable: Image,
     pending: Vec<Pending>,
-    /// Counts crashes; only handles of the current life may work.
+    /// Number of crashes so far. Only handles created since the last crash are valid.
     life: u64,
-    /// Counts stagings; only the last one may be filled and installed.
+    /// Sequence number of the latest staging area. Earlier ones can no longer be filled or installed.
     staging: u64,
-    /// Steps to fail, each with how many such steps still pass before.
+    /// Injected faults: the step that will fail, and how many times it succeeds first.
     faults: Vec<(MemStep, usize)>,
 }
 
@@ -106,7 +100,7 @@ impl Disk {
     }
 }
 
-/// An in-memory [`StateStore`]. One handle for each life of the simulated process.
+/// An in-memory [`StateStore`]. Each run of the simulated process has its own handle.
 pub struct MemStore {
     disk: Arc<Mutex<Disk>>,
     life: u64,
@@ -128,9 +122,9 @@ impl MemStore {
         }
     }
 
-    /// Power loss: the disk keeps its durable image and the first `keep` writes after it (all of
-    /// them if there are fewer). This handle, its stagings and injected faults are dead; the answer
-    /// is the store as the next process opens it.
+    /// Simulates a power loss, and returns the store as the next process would open it. The disk keeps its durable
+    /// image and up to `keep` of the later writes. This handle and its staging areas become invalid, and injected
+    /// faults are cleared.
     #[must_use]
     pub fn crash(&self, keep: usize) -> Self {
         let mut disk = self.disk.lock();
@@ -150,7 +144,7 @@ impl MemStore {
         }
     }
 
-    /// Another store with what is durable now, as a backup would hold it.
+    /// Returns an independent copy of the durable content, like a backup.
     #[must_use]
     pub fn copied(&self) -> Self {
         let durable = self.disk.lock().durable.clone();
@@ -174,12 +168,12 @@ impl MemStore {
         self.disk.lock().faults.push((step, passing));
     }
 
-    /// The disk, if this handle's process still lives.
+    /// Locks the disk. Fails if this handle was created before the last crash.
     fn alive(&self) -> Result<MutexGuard<'_, Disk>, Fault> {
         lock_alive(&self.disk, self.life)
     }
 
-    /// The visible image; copying it costs a few counts, so no lock is held while it is read.
+    /// Returns a cheap clone of the visible image, so that it can be read without holding the lock.
     fn visible(&self) -> Result<Image, Fault> {
         Ok(self.alive()?.visible.clone())
     }
@@ -288,9 +282,9 @@ impl StateStore for MemStore {
         Ok(())
     }
 
-    /// As whole files would go: at once and for good, whatever a crash undoes later; only rows that
-    /// were flushed and not written since; never the outermost rows of the range, as if their files
-    /// reached beyond it.
+    /// Imitates the deletion of whole files. It takes effect at once, and a crash does not undo it. Only rows that were
+    /// flushed and not rewritten since disappear. The first and last rows of the range stay, as if their files extended
+    /// beyond the range.
     fn discard_files(&self, family: Family, range: &KeyRange) -> Result<(), Fault> {
         let mut disk = self.alive()?;
         let mut inner = Vec::new();
@@ -315,7 +309,7 @@ impl StateStore for MemStore {
     }
 }
 
-/// What a dead handle's snapshot is: every read says so.
+/// The snapshot that a handle returns after a crash. Every read fails.
 struct Dead(Fault);
 
 impl View for Dead {
@@ -342,7 +336,7 @@ struct MemStaging {
 }
 
 impl MemStaging {
-    /// Passes `step` if this is still the staging of a living process.
+    /// Fails if the process has crashed, if a newer staging area exists, or if a fault was injected for `step`.
     fn step(&self, step: MemStep) -> Result<(), Fault> {
         let mut disk = lock_alive(&self.disk, self.life)?;
         if disk.staging != self.number {

@@ -1,4 +1,4 @@
-//! Reads a base view together with pending writes that lie over it.
+//! Merges pending writes into the results of reads from a base view.
 
 use std::ops::ControlFlow;
 

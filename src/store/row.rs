@@ -1,6 +1,7 @@
-//! The value of a row in memory, encoded or decoded.
+//! Holds the value of a row in memory, in either encoded or decoded form.
 //!
-//! Invariant: decoding an encoded row gives the same row again, so apply has the same result with either form.
+//! Invariant: encoding and then decoding a row gives an equal row, so the state machine gets the same result with
+//! either form.
 
 mod hot;
 
@@ -15,21 +16,22 @@ use punctual_base::record;
 
 pub use hot::Hot;
 
-/// A larger row is encoded at once, so that an error about its size belongs to the command that wrote it.
+/// Maximum size of a row that stays decoded. A larger row is encoded at once, so that a size error is reported for the
+/// command that wrote the row.
 const DECODED_BYTES_MAX: u16 = 16 << 10;
 
-/// Clones share the content.
+/// The value of a row, encoded or decoded. Clones share the content.
 #[derive(Clone, Debug)]
 pub struct Row(Form);
 
 #[derive(Clone, Debug)]
 enum Form {
     Encoded(Arc<[u8]>),
-    /// With its memory in bytes.
+    /// The decoded row, and its estimated memory use in bytes.
     Decoded(Arc<dyn Decoded>, u16),
 }
 
-/// [`Hot`] as a trait object.
+/// The methods of a [`HotRow`] that are needed through a trait object.
 trait Decoded: Any + Debug + Send + Sync {
     fn encode(&self) -> Result<Vec<u8>, Fault>;
     fn equals(&self, encoded: &[u8]) -> bool;
@@ -57,9 +59,9 @@ impl Row {
         }
     }
 
-    /// Replaces a stored row with `decoded`, its content, if that is small.
+    /// Replaces this encoded row with its decoded form, `decoded`, if that is small enough.
     pub(crate) fn with_decoded<T: Hot>(self, decoded: &Arc<T>) -> Self {
-        // A row of an earlier format would get other bytes when it is encoded again.
+        // A row in an earlier format stays encoded, because encoding it again would give different bytes.
         let is_current =
             matches!(&self.0, Form::Encoded(bytes) if bytes.first() == Some(&record::FORMAT));
         match decoded_bytes(&**decoded).filter(|_| is_current) {
@@ -79,7 +81,7 @@ impl Row {
         }
     }
 
-    /// A copy that the caller may change.
+    /// Returns a decoded copy of the row that the caller may change.
     ///
     /// # Errors
     /// As [`value::decode`].
@@ -105,7 +107,7 @@ impl Row {
         value::decode(&self.encoded()?).map(Arc::new)
     }
 
-    /// An estimate in bytes, at least the length of [`Self::encoded`].
+    /// Estimates the row's memory use in bytes. The result is at least the length of [`Self::encoded`].
     #[must_use]
     pub fn memory(&self) -> usize {
         match &self.0 {
@@ -122,7 +124,8 @@ impl Row {
         self.encoded().map(Cow::into_owned)
     }
 
-    /// [`Self::encoded`] for the store of the tests, which also checks the invariant and the estimate of memory.
+    /// Encodes the row for the in-memory test store. Also checks that it decodes to an equal row, and that it does not
+    /// exceed its memory estimate.
     pub(crate) fn into_checked_bytes(self) -> Result<Arc<[u8]>, Fault> {
         let (row, memory) = match self.0 {
             Form::Encoded(bytes) => return Ok(bytes),
@@ -138,7 +141,7 @@ impl Row {
     }
 }
 
-/// The memory of `row`, or `None` if it must not stay decoded.
+/// Returns the memory use of `row` in bytes, or `None` if the row must not stay decoded.
 fn decoded_bytes<T: Hot>(row: &T) -> Option<u16> {
     let bytes = u16::try_from(size_of::<T>() + row.heap_bytes()?).ok()?;
     (bytes <= DECODED_BYTES_MAX).then_some(bytes)

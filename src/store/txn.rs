@@ -1,15 +1,12 @@
-//! The overlay through which apply reads and writes.
+//! Provides the transaction through which the state machine reads and writes. There is one for each log entry or dry
+//! run. Each command sees the writes of earlier commands, also in range scans, and the whole entry becomes one
+//! [`WriteBatch`].
 //!
-//! Purpose: a command sees what the commands before it in the same entry wrote, ranges included,
-//! and the whole entry becomes one [`WriteBatch`].
-//! Callers: `state`: one `Txn` per log entry, and one per dry run, over a snapshot that it keeps.
 //! Invariants:
-//! 1. Reads equal those of a store in which every put and delete so far had been written.
-//! 2. The base must not change while the overlay lives (one writer: the apply thread);
-//!    [`Txn::prefetch`] therefore never gives a stale value.
-//! 3. Order comes from sorted maps only, so that the same calls give the same batch on every node.
-//!
-//! Tests: `txn/tests.rs`, and the conformance suite runs a `Txn` over every store.
+//! 1. Reads return the same results as a store to which all puts and deletes so far had been written.
+//! 2. The base must not change while the transaction exists (the apply thread is the only writer). So [`Txn::prefetch`]
+//!    never leads to a stale value.
+//! 3. Ordering comes only from sorted maps, so the same calls produce the same batch on every node.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -32,14 +29,14 @@ struct Write {
     is_new: bool,
 }
 
-/// Base values read ahead, sorted by key without repeats; `None` is a known absence. A sorted
-/// vector: filled in one go, read many times, and never iterated for anything that is replicated.
+/// Values prefetched from the base, sorted by key without duplicates. `None` means that the key does not exist. A
+/// sorted vector is enough, because it is filled in bulk, read many times, and never iterated to produce replicated
+/// data.
 type Fetched = Vec<(InlineKey, Option<Row>)>;
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
-/// Dropping it forgets the writes. It blocks where the base blocks: on the disk, unless the key was
-/// prefetched.
+/// Dropping the transaction discards the writes. Reads may block on the disk, unless the key was prefetched.
 pub struct Txn<'a> {
     base: Base<'a>,
     pending: PerFamily<Pending>,
@@ -47,7 +44,7 @@ pub struct Txn<'a> {
     unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
-/// What is below the writes.
+/// The view that a transaction reads for keys that it has not written.
 enum Base<'a> {
     Lent(&'a dyn View),
     Kept(Arc<dyn View>),
@@ -65,7 +62,7 @@ impl<'a> Deref for Base<'a> {
 }
 
 impl Txn<'static> {
-    /// An empty overlay that keeps its base alive.
+    /// Creates an empty transaction that shares ownership of `base`.
     #[must_use]
     pub fn keeping(base: Arc<dyn View>) -> Self {
         Self::over(Base::Kept(base))
@@ -73,7 +70,7 @@ impl Txn<'static> {
 }
 
 impl<'a> Txn<'a> {
-    /// An empty overlay over `base`.
+    /// Creates an empty transaction that borrows `base`.
     #[must_use]
     pub fn new(base: &'a dyn View) -> Self {
         Self::over(Base::Lent(base))
@@ -119,7 +116,7 @@ impl<'a> Txn<'a> {
         Ok(())
     }
 
-    /// The value of `key` as the writes so far leave it. Borrowed when it is in memory.
+    /// Returns the value of `key`, taking pending writes into account. The value is borrowed if it is in memory.
     ///
     /// # Errors
     /// [`Fault::Storage`] when the engine cannot read.
@@ -158,7 +155,7 @@ impl<'a> Txn<'a> {
         Ok(Some(shared))
     }
 
-    /// Whether `key` is present as the writes so far leave it.
+    /// Whether `key` exists, taking pending writes into account.
     ///
     /// # Errors
     /// As [`Txn::get`].
@@ -193,13 +190,13 @@ impl<'a> Txn<'a> {
 
     fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, is_new: bool) {
         match self.pending.get_mut(family).entry(key) {
-            // Only the first write of a key says something about the base.
+            // Keep the earlier `is_new`: only the first write of a key shows whether the base has the key.
             Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
             Entry::Vacant(free) => _ = free.insert(Write { value, is_new }),
         }
     }
 
-    /// How many keys the batch would touch: what the write budget of a command counts.
+    /// Number of keys written or deleted so far. A command's write budget limits this number.
     #[must_use]
     pub fn touched_count(&self) -> usize {
         self.pending.iter().map(|(_, pending)| pending.len()).sum()
@@ -222,8 +219,8 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// What memory says of `key`: `None` when the base must be asked, `Some(None)` when it is
-    /// absent.
+    /// Looks up `key` in the pending writes and prefetched values. Returns `None` if the base must be read, and
+    /// `Some(None)` if the key is known not to exist.
     fn known(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
         if let Some(pending) = self.pending.get(family).get(&key) {

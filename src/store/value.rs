@@ -1,10 +1,11 @@
-//! Stored values: an envelope around a record.
+//! Encodes and decodes stored values. Each value has a header with its format and type, so that an older node stops at
+//! a newer release's value instead of misreading it.
 //!
-//! Purpose: each value says what it is, so that a newer build's value stops an older node instead of being misread.
-//! Layout: `format u8 | kind u16 le | version u8 | body`, a [record] of that format. Callers: `state`,
-//! whose types have their numbers from `model::rows`, and `leader`.
-//! Invariant: a (kind, version) pair means one type for ever. Types grow by new fields, which needs no new version: that
-//! is for the same fields with another meaning.
+//! The layout is `format u8 | kind u16 le | version u8 | body`, where the body is a [record] in that format.
+//! `model::rows` assigns the kinds.
+//!
+//! Invariant: a (kind, version) pair always identifies the same type. Adding a field needs no new version; only
+//! changing the meaning of existing fields does.
 
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
@@ -14,10 +15,10 @@ pub use punctual_model::rows::Stored;
 pub const VALUE_MAX: usize = 2 * 1024 * 1024;
 const HEADER_LEN: usize = 4;
 
-/// Encodes a value with its envelope.
+/// Encodes a value with its header.
 ///
 /// # Errors
-/// [`Fault::Invariant`] when it is over [`VALUE_MAX`]: bounds on requests keep values below it.
+/// [`Fault::Invariant`] if the result exceeds [`VALUE_MAX`]. The limits on requests should prevent that.
 pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::with_capacity(512);
     out.push(record::FORMAT);
@@ -66,7 +67,7 @@ pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
     record::decode(format, body).map_err(|e| e.into_fault(&format!("stored row of type {kind}")))
 }
 
-/// A value of an earlier format as it would be written now; `None` for all other bytes.
+/// Converts a value from an earlier format to the current one. Returns `None` for any other bytes.
 #[must_use]
 pub fn rewritten(bytes: &[u8]) -> Option<Vec<u8>> {
     let (&[format, low, high, version], body) = bytes.split_first_chunk()?;

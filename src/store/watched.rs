@@ -1,9 +1,9 @@
-//! A store that tells when it cannot be read.
+//! Wraps a store and reports every failed read to one callback.
 //!
-//! Purpose: whoever meets a damaged block (a request, the leader's loop, upkeep) knows nothing of what it means: this node's
-//! copy is bad, and the other nodes' are good. So one hook hears of every failed read, wherever it was made.
-//! Callers: `node` puts it around the state's store and decides what follows.
-//! Invariant: answers and errors are those of the store inside.
+//! A request, the leader's loop or a maintenance task may hit a damaged block, but cannot handle the cause: this node's
+//! copy of the data is bad. The callback lets the node react in one place.
+//!
+//! Invariant: the results and errors of the inner store are returned unchanged.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,10 +12,10 @@ use crate::{
 };
 use punctual_base::fault::Fault;
 
-/// Hears of every failed read, on the thread that made it, which may hold locks: it must not read the state.
+/// Callback for failed reads. It runs on the reading thread, which may hold locks, so it must not read the state.
 pub type OnUnreadable = Arc<dyn Fn(&Fault) + Send + Sync>;
 
-/// The store, or an image of it, with its hook.
+/// A store or snapshot that reports its failed reads to a callback.
 pub struct Watched<V: ?Sized> {
     told: OnUnreadable,
     damage: Arc<OnceLock<Fault>>,
@@ -23,7 +23,7 @@ pub struct Watched<V: ?Sized> {
 }
 
 impl<V: ?Sized> Watched<V> {
-    /// Puts `told` around `inner`.
+    /// Wraps `inner`. The callback `told` runs after every failed read.
     pub fn new(inner: Arc<V>, told: OnUnreadable) -> Self {
         Self {
             told,

@@ -1,11 +1,12 @@
-//! A write-back buffer in front of a store.
+//! Buffers writes in memory before they go to the store.
 //!
-//! Most rows of a job live for milliseconds, and counters change with every log entry. In the buffer, a row is replaced in
-//! place, and a row that is created and then deleted never reaches the store. The Raft log restores what a crash loses.
-//! [`Hot`](crate::Hot) rows stay decoded until they are written to the store.
+//! Most rows of a job live for milliseconds, and counters change with every log entry. In the buffer, a row is replaced
+//! in place, and a row that is created and then deleted never reaches the store. After a crash, the Raft log restores
+//! the lost writes. A [`HotRow`](crate::HotRow) stays decoded until it is written to the store.
+//!
 //! Invariants:
-//! 1. Reads return what they would return if every write had gone straight to the store.
-//! 2. The whole buffer goes to the store in one batch. So whenever the store flushes, it is between two writes.
+//! 1. Reads return the same results as if every write had gone straight to the store.
+//! 2. The whole buffer goes to the store in one batch, so the store never flushes part of a write.
 
 mod buffer;
 
@@ -22,19 +23,19 @@ use punctual_base::fault::Fault;
 
 /// The smallest batch that may bypass the buffer.
 const BULK_ROWS: usize = 256;
-/// Keys in one read of the store.
+/// Maximum number of keys that read-ahead fetches from the store at once.
 const READ_AHEAD_KEYS: usize = 64;
-/// Unused rows are forgotten this many flushes after the last row was read ahead.
+/// Number of flushes after the last read-ahead until its rows are dropped from memory.
 const READ_AHEAD_FLUSHES: u32 = 30;
 
 #[derive(Clone, Default)]
 struct Memory {
     buffer: Buffer,
-    /// Copies of the store's rows. `buffer` lies over them.
+    /// Rows that were read ahead from the store. Rows in `buffer` take precedence.
     ahead: Buffer,
     /// Flushes until `ahead` is emptied.
     ahead_flushes: u32,
-    /// Counts the changes of the store.
+    /// Incremented whenever the underlying store changes.
     version: u64,
 }
 
@@ -136,7 +137,7 @@ impl<S: StateStore> View for WriteBack<S> {
     }
 
     fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
-        // The lock keeps a write from falling between two keys.
+        // Hold the lock, so that no write happens between the reads of two keys.
         let memory = self.memory.read();
         overlay::rows(&*self.store, family, keys, |key| memory.get(family, key))
     }
@@ -148,7 +149,7 @@ impl<S: StateStore> View for WriteBack<S> {
         direction: Direction,
         visit: &mut Visit<'_>,
     ) -> Result<(), Fault> {
-        // Without the lock, because `visit` may use the store.
+        // Scan a snapshot instead of holding the lock, because `visit` may use the store.
         self.snapshot().scan(family, range, direction, visit)
     }
 }
@@ -215,7 +216,8 @@ impl<S: StateStore> StateStore for WriteBack<S> {
 
     fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault> {
         let mut memory = self.memory.write();
-        // A failed install may leave either content, and the buffered rows belong only to the old one.
+        // Write the buffer first. A failed install may leave the old or the new content, and the buffered rows belong
+        // only to the old content.
         self.store.write(memory.buffer.to_batch())?;
         *memory = Memory {
             version: memory.version + 1,

@@ -1,19 +1,19 @@
-//! Random histories against a plain map.
+//! Runs random sequences of operations on a store, and compares the results with a plain map.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
 use super::*;
 
-/// One step of a history.
+/// One operation in a random sequence.
 #[derive(Clone, Debug)]
 enum Step {
     Write(Vec<(u8, Vec<u8>, Option<u8>)>),
     Flush,
     Restart,
-    /// Takes a snapshot; all are checked at the end.
+    /// Takes a snapshot, whose content is checked later.
     Snapshot,
-    /// Transfers the store's own checkpoint into it, with a write that the install undoes.
+    /// Installs the store's own checkpoint, which must undo a write made in between.
     Reinstall,
     Look(u8, Vec<u8>, Option<Vec<u8>>),
 }
@@ -34,7 +34,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Four families that are tuned differently.
+/// Picks one of four column families that have different options.
 fn family(number: u8) -> Family {
     [
         Family::Meta,
@@ -55,12 +55,12 @@ fn batch_of(ops: Vec<(u8, Vec<u8>, Option<u8>)>) -> WriteBatch {
     batch
 }
 
-/// A store beside its model.
+/// A store under test, together with its expected contents.
 struct Run<'s, S: Subject> {
     subject: &'s S,
     store: Arc<S::Store>,
     model: Model,
-    /// The model after each write since the last one that is surely durable, that one first.
+    /// The states that a restart may recover: the last durable one, then the state after each later write.
     possible: Vec<Model>,
     snapshots: Vec<(Arc<dyn View>, Model)>,
 }

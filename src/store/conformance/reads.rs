@@ -1,4 +1,4 @@
-//! Order, ranges, and the overlay over a real store.
+//! Tests key order, ranges, and reading through a transaction's uncommitted writes.
 
 use super::*;
 use crate::{Txn, successor};

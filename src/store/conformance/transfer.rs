@@ -1,4 +1,4 @@
-//! Checkpoints, stagings, installs.
+//! Tests creating, staging and installing checkpoints.
 
 use super::*;
 use punctual_base::fault::Fault;
@@ -19,7 +19,7 @@ fn filled<S: Subject>(subject: &S, tag: u8) -> Arc<S::Store> {
     store
 }
 
-/// A sealed staging in `target` with the content of `source`, and that content.
+/// Copies a checkpoint of `source` into a sealed staging area of `target`. Returns it with its contents.
 fn transferred<S: StateStore>(source: &S, target: &S) -> (Box<dyn Staging>, Model) {
     let checkpoint = source.checkpoint().unwrap();
     let mut staging = target.stage().unwrap();

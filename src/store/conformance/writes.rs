@@ -1,15 +1,14 @@
-//! Atomicity, isolation, durability, whole-file deletion.
+//! Tests the atomicity, isolation and durability of writes, and the deletion of whole files.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 use crate::successor;
 
-/// Families that a command touches together.
+/// Column families that one command typically writes together.
 const TOGETHER: [Family; 4] = [Family::Meta, Family::Live, Family::DueHour, Family::Keys];
 
-/// The `n`th write of a sequence: the same number in every family, one new row, and a row that
-/// comes and goes.
+/// Builds the `n`th write of a sequence. In each column family, it stores `n`, adds a row and deletes an older row.
 fn nth_write(n: u64) -> WriteBatch {
     let number = n.to_be_bytes();
     let mut batch = WriteBatch::default();

@@ -1,34 +1,35 @@
-//! Keys of the control plane, all in `live`. A resource is written as its kind (one byte) and its name.
+//! Builds the control plane's keys, all in the `live` column family. A resource is encoded as one byte for its kind,
+//! then its name.
 
 use super::push_time;
 use punctual_base::time::Timestamp;
 use punctual_model::control::{ResourceKind, ResourceName, plan_id};
 
 pub const RESOURCE: u8 = b'R';
-/// Resources by collection.
+/// Key prefix of the index of resources by collection.
 pub const MEMBER: u8 = b'r';
-/// Earlier versions of resources.
+/// Key prefix of earlier versions of resources.
 pub const VERSION: u8 = b'V';
 pub const PLAN: u8 = b'P';
 pub const PART: u8 = b'p';
-/// The whole key of the singleton.
+/// The one-byte key of the control plane's global state.
 pub const STATE: u8 = b'X';
-/// Pruned resources by the end of their hold.
+/// Key prefix of the index of pruned resources, ordered by when their deletion hold ends.
 pub const HOLD: u8 = b'x';
 pub const PROVIDER: u8 = b'Y';
 pub const RECONCILIATION: u8 = b'y';
-/// Names of jobs by provider.
+/// Key prefix of the index of external job names by provider.
 pub const EXTERNAL: u8 = b'j';
-/// The whole key of the calls in flight.
+/// The one-byte key of the list of provider requests in flight.
 pub const FLIGHTS: u8 = b'J';
-/// Bytes in front of the resource in the key of a hold.
+/// Offset of the resource name in a hold's key.
 pub const HOLD_PREFIX_LEN: usize = 10;
 
 fn named(prefix: &[u8], name: &ResourceName) -> Vec<u8> {
     [prefix, &[name.kind as u8], name.name.as_bytes()].concat()
 }
 
-/// The resource that a key names from byte `from` on.
+/// Decodes the resource name that starts at offset `from` in a key.
 #[must_use]
 pub fn name_in(key: &[u8], from: usize) -> Option<ResourceName> {
     let (kind, name) = key.get(from..)?.split_first()?;
@@ -63,7 +64,7 @@ pub fn version(name: &ResourceName, version: u64) -> Vec<u8> {
     .concat()
 }
 
-/// By its hash or its id.
+/// Key of a plan. Accepts the plan's hash or its id.
 #[must_use]
 pub fn plan(hash: &str) -> Vec<u8> {
     [&[PLAN], plan_id(hash).as_bytes()].concat()
@@ -74,7 +75,7 @@ pub fn part(hash: &str, number: u32) -> Vec<u8> {
     [&[PART], plan_id(hash).as_bytes(), &number.to_be_bytes()].concat()
 }
 
-/// Holds that end before `at` sort in front of it.
+/// The smallest key of holds that end at or after `at`.
 #[must_use]
 pub fn holds_from(at: Timestamp) -> Vec<u8> {
     let mut key = vec![HOLD];
@@ -82,7 +83,7 @@ pub fn holds_from(at: Timestamp) -> Vec<u8> {
     key
 }
 
-/// Of holds that end together, a schedule's comes before that of its queue.
+/// Key of a pruned resource's hold. For equal end times, a schedule sorts before its queue.
 #[must_use]
 pub fn hold(until: Timestamp, name: &ResourceName) -> Vec<u8> {
     let mut prefix = holds_from(until);
@@ -105,11 +106,11 @@ pub fn external(provider: &str, name: &str) -> Vec<u8> {
     [&[EXTERNAL], provider.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
-/// Follows [`VERSION`] in place of a kind: a version of a deleted resource.
+/// Second key byte, after [`VERSION`], for the versions of a deleted resource.
 pub const ARCHIVED: u8 = 0xFE;
-/// Follows [`VERSION`] in place of a kind: deleted resources in the order of their deletion.
+/// Second key byte, after [`VERSION`], for the list of deleted resources in order of deletion.
 pub const DELETION: u8 = 0xFF;
-/// Bytes in front of the resource in the key of a deletion.
+/// Offset of the resource name in a deletion's key.
 pub const DELETION_PREFIX_LEN: usize = 10;
 
 /// Prefix of the key of deletion `number`.
@@ -135,7 +136,7 @@ pub fn archive(name: &ResourceName, number: u64) -> Vec<u8> {
     [archives(name).as_slice(), &(!number).to_be_bytes()].concat()
 }
 
-/// The newest version sorts first.
+/// Key of one version of a deleted resource. The newest version sorts first.
 #[must_use]
 pub fn archived(name: &ResourceName, number: u64, version: u64) -> Vec<u8> {
     [archive(name, number).as_slice(), &(!version).to_be_bytes()].concat()

@@ -1,55 +1,55 @@
-//! Keys of batches, chains and hosts.
+//! Builds the keys of batches, chains and hosts.
 
 use super::{named, with_u32};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::batch::BatchId;
 
-/// First byte of a schedule's followers in `meta`.
+/// First key byte for a schedule's list of child schedules, in the `meta` column family.
 pub const FOLLOWERS: u8 = b'f';
-/// First byte of a batch in `live`.
+/// First key byte for a batch, in the `live` column family.
 pub const BATCH: u8 = b'B';
-/// First byte of a batch's member in `live`.
+/// First key byte for a batch's member, in the `live` column family.
 pub const MEMBER: u8 = b'b';
-/// First byte of a batch's follow-ups in `live`.
+/// First key byte for a batch's follow-ups, in the `live` column family.
 pub const FOLLOW_UPS: u8 = b'F';
-/// First byte of an entry in the index of blocked batches, in `live`.
+/// First key byte for an entry in the index of blocked batches, in the `live` column family.
 pub const BLOCKED_BATCH: u8 = b'k';
-/// First byte of a join in `live`.
+/// First key byte for a chained run that waits for its parents, in the `live` column family.
 pub const JOIN: u8 = b'W';
-/// First byte of a host in `live`.
+/// First key byte for a host, in the `live` column family.
 pub const HOST: u8 = b'H';
 
-/// `live`: all of a tenant's rows with this first byte.
+/// Key prefix of a tenant's rows of type `tag`, in the `live` column family.
 #[must_use]
 pub fn of_tenant(tag: u8, tenant: TenantNo) -> Vec<u8> {
     with_u32(tag, tenant.0)
 }
 
-/// `meta`: the schedules that run after `parent`.
+/// Key of the list of schedules that run after `parent`, in the `meta` column family.
 #[must_use]
 pub fn followers(tenant: TenantNo, parent: &ScheduleId) -> Vec<u8> {
     named(FOLLOWERS, tenant, parent.as_str())
 }
 
-/// `live`: a batch.
+/// Key of a batch, in the `live` column family.
 #[must_use]
 pub fn batch(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(BATCH, tenant, id.as_str())
 }
 
-/// `live`: marks a batch that cannot create an execution. The value is empty.
+/// Key that marks a batch as unable to create an execution, in the `live` column family. The value is empty.
 #[must_use]
 pub fn blocked_batch(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(BLOCKED_BATCH, tenant, id.as_str())
 }
 
-/// `live`: a batch's follow-ups.
+/// Key of a batch's follow-ups, in the `live` column family.
 #[must_use]
 pub fn follow_ups(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(FOLLOW_UPS, tenant, id.as_str())
 }
 
-/// `live`: a member of a batch. With an empty name, the prefix of all its members.
+/// Key of a batch member in the `live` column family. An empty name gives the prefix of all the batch's members.
 #[must_use]
 pub fn member(tenant: TenantNo, batch: &BatchId, name: &str) -> Vec<u8> {
     let mut key = named(MEMBER, tenant, batch.as_str());
@@ -58,13 +58,15 @@ pub fn member(tenant: TenantNo, batch: &BatchId, name: &str) -> Vec<u8> {
     key
 }
 
-/// `live`: the join with this [name](punctual_model::chain::ChainRun::join_name).
+/// Key of the row that collects the parents' results for a chained run, by its
+/// [name](punctual_model::chain::ChainRun::join_name), in the `live` column family.
 #[must_use]
 pub fn join(tenant: TenantNo, name: &str) -> Vec<u8> {
     named(JOIN, tenant, name)
 }
 
-/// `live`: a host of one tenant, or of all tenants. With an empty name, the prefix of all such hosts.
+/// Key of a host that serves one tenant or all tenants, in the `live` column family. An empty name gives the prefix of
+/// all such hosts.
 #[must_use]
 pub fn host(tenant: Option<TenantNo>, name: &str) -> Vec<u8> {
     named(HOST, tenant.unwrap_or(TenantNo(0)), name)

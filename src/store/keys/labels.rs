@@ -1,10 +1,10 @@
-//! Keys of the label index. An entry has no value, and its key ends with the id of an execution.
+//! Builds the keys of the label index. An entry has no value, and its key ends with an execution id.
 
 use super::{history, with_u32};
 use punctual_base::ids::TenantNo;
 use punctual_model::retention::RetentionClass;
 
-/// First byte of an entry in `live`, and its tag in `history`.
+/// Identifies label index keys: the first byte in the `live` column family, and the tag in `history`.
 pub const LABEL: u8 = b'I';
 
 /// A retention class and one of its buckets; `None` for an open execution.

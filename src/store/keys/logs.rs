@@ -1,17 +1,17 @@
-//! Keys of job logs, in the family `body`.
+//! Builds the keys of job logs, in the `body` column family.
 
 use super::named;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::log::LogExpiry;
 
-/// First byte of a chunk of a log.
+/// First byte of a log chunk's key.
 pub const LOG_CHUNK: u8 = b'L';
-/// First byte of a row that says when logs expire.
+/// First key byte of a row that records when an execution's logs expire.
 pub const LOG_EXPIRY: u8 = b'x';
-/// Stands for the retention class of logs that are to be deleted now.
+/// Used instead of a retention class for logs that should be deleted now.
 pub const LOG_DISCARDED: u8 = u8::MAX;
 
-/// A chunk, by the position after its last byte, so that a seek finds the chunk that contains a position.
+/// Key of a log chunk. It contains the chunk's end offset, so that a seek finds the chunk that contains a given offset.
 #[must_use]
 pub fn log_chunk(tenant: TenantNo, id: &ExecutionId, token: u64, end: u64) -> Vec<u8> {
     let mut key = named(LOG_CHUNK, tenant, id.as_str());

@@ -1,4 +1,4 @@
-//! Keys sort as their parts do.
+//! Tests that keys sort in the order of their parts.
 
 use super::*;
 

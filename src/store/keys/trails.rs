@@ -1,23 +1,23 @@
-//! Keys of what is kept in the order of the log: the audit log with its chain, and the change feed.
+//! Builds the keys of the audit log, its hash chain and the change feed, which are all stored in log order.
 
 use super::{AUDIT, history, with_u32};
 use punctual_base::ids::TenantNo;
 use punctual_model::retention::RetentionClass;
 
-/// `meta`: the state of the change feed.
+/// Key of the state of the change feed, in the `meta` column family.
 pub const FEED: &[u8] = b"F";
-/// `meta`: the audit chain after its latest link.
+/// Key of the audit log's latest chained hash, in the `meta` column family.
 pub const CHAIN_HEAD: &[u8] = b"H";
-/// First byte of an anchor of the audit chain in `meta`.
+/// First key byte for a bucket's starting audit hash, in the `meta` column family.
 pub const CHAIN_ANCHOR: u8 = b'h';
-/// Tag of events in `history`.
+/// Key tag for change feed events, in the `history` column family.
 pub const EVENTS: u8 = b'F';
-/// Tag of a link of the audit chain in `history`.
+/// Key tag for a link of the audit hash chain, in the `history` column family.
 pub const CHAIN_LINK: u8 = b'H';
-/// Tag of a deleted tenant's name in `history`.
+/// Key tag for a deleted tenant's name, in the `history` column family.
 pub const DELETED_TENANT: u8 = b'T';
 
-/// A key of `history` behind its class.
+/// The decoded parts of a key in the `history` column family, without its retention class.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryKey<'a> {
     pub bucket: u32,
@@ -27,10 +27,10 @@ pub struct HistoryKey<'a> {
 }
 
 impl<'a> HistoryKey<'a> {
-    /// Bytes before `rest`.
+    /// Length of the key before `rest`.
     pub const PREFIX_LEN: usize = 10;
 
-    /// `None`: it is too short.
+    /// Decodes a key, or returns `None` if it is too short.
     #[must_use]
     pub fn read(key: &'a [u8]) -> Option<Self> {
         let (bucket, rest) = key.get(1..)?.split_first_chunk()?;
@@ -44,7 +44,7 @@ impl<'a> HistoryKey<'a> {
         })
     }
 
-    /// Of an audit record, a link or events: the token of their entry.
+    /// The log index in the key of an audit record, hash chain link or change feed row.
     #[must_use]
     pub fn token(&self) -> u64 {
         self.rest
@@ -53,7 +53,7 @@ impl<'a> HistoryKey<'a> {
             .map_or(0, u64::from_be_bytes)
     }
 
-    /// Of an audit record or events: their place in the entry.
+    /// The position within its log entry of an audit record or change feed row.
     #[must_use]
     pub fn slot(&self) -> u32 {
         self.rest
@@ -63,13 +63,13 @@ impl<'a> HistoryKey<'a> {
     }
 }
 
-/// `history`: the audit records of a tenant (0: of none) in one bucket.
+/// Key prefix of a tenant's audit records in one history bucket. Tenant 0 holds the records without a tenant.
 #[must_use]
 pub fn audit_prefix(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<u8> {
     history(class, bucket, tenant, AUDIT)
 }
 
-/// `history`: one audit record, by log position.
+/// Key of one audit record, by log position, in the `history` column family.
 #[must_use]
 pub fn audit(
     class: RetentionClass,
@@ -84,13 +84,13 @@ pub fn audit(
     key
 }
 
-/// `meta`: the audit chain before the first link of a bucket.
+/// Key of the audit hash from which a bucket starts, in the `meta` column family.
 #[must_use]
 pub fn chain_anchor(bucket: u32) -> Vec<u8> {
     with_u32(CHAIN_ANCHOR, bucket)
 }
 
-/// `history`: the link of one entry's audit records.
+/// Key of the hash chain link for one log entry's audit records, in the `history` column family.
 #[must_use]
 pub fn chain_link(class: RetentionClass, bucket: u32, token: u64) -> Vec<u8> {
     let mut key = history(class, bucket, TenantNo(0), CHAIN_LINK);
@@ -98,7 +98,7 @@ pub fn chain_link(class: RetentionClass, bucket: u32, token: u64) -> Vec<u8> {
     key
 }
 
-/// `history`: events of one entry, from its `first` on.
+/// Key of one log entry's change feed events, starting with event number `first`, in the `history` column family.
 #[must_use]
 pub fn events(class: RetentionClass, bucket: u32, token: u64, first: u32) -> Vec<u8> {
     let mut key = history(class, bucket, TenantNo(0), EVENTS);
@@ -107,7 +107,7 @@ pub fn events(class: RetentionClass, bucket: u32, token: u64, first: u32) -> Vec
     key
 }
 
-/// `history`: the tenants that were deleted in one bucket; the number of each follows.
+/// Key prefix of the tenants deleted in one history bucket. The tenant's number completes the key.
 #[must_use]
 pub fn deleted_tenants(class: RetentionClass, bucket: u32) -> Vec<u8> {
     history(class, bucket, TenantNo(0), DELETED_TENANT)

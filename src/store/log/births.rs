@@ -1,13 +1,13 @@
-//! Which data directory each node number belongs to.
+//! Records which data directory belongs to each node id, and the cluster's id, in the file `births`.
 //!
-//! Purpose: a node whose disk was lost must not come back empty under its old number: it has forgotten its votes and
-//! what it acknowledged, and others count on both. So every data directory draws a random number when it is first used,
-//! its *birth*, and every node keeps the births of the nodes it has met. Beside them stands the number of its cluster.
-//! Callers: `node` opens it at start; `raft::net` compares births in every handshake.
+//! A node that lost its disk must not return under its old id, because it has forgotten its votes and acknowledged
+//! entries. So each data directory gets a random id on first use, and nodes compare these ids in every handshake.
+//!
 //! Invariants:
-//! 1. The own birth is on disk before anybody is told of it, and never changes.
-//! 2. The first birth met under a number is kept for ever, also after that node was removed. Only members are met.
-//! 3. At most [`NODES_MAX`] numbers are kept.
+//! 1. A directory's own id is on disk before it is sent to any node, and never changes.
+//! 2. The first directory id seen for a node is kept forever, even after that node is removed. Only members are
+//!    recorded.
+//! 3. At most [`NODES_MAX`] nodes are recorded.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,33 +19,34 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::durable;
 use punctual_base::fault::Fault;
 
-/// Node numbers kept; a cluster has nine members at most, and a number is used up only when a machine is replaced.
+/// Maximum number of recorded nodes. A cluster has at most nine members, and only replacing a machine uses up an id.
 pub const NODES_MAX: usize = 10_000;
 
 const HEAD: &str = "punctual births 1";
 
-/// What a node says of its birth, compared with what is known.
+/// The result of comparing a node's data directory id with the recorded one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Met {
-    /// The one that is known, or the first under this number.
+    /// The id matches, or is the first one seen for this node.
     Same,
-    /// Another data directory than the one that is known under this number.
+    /// A different data directory is recorded for this node.
     Other,
 }
 
-/// Everything in the file.
+/// The contents of the file of data directory ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Known {
     own: u64,
-    /// 0: none yet. Written when it is there, so that earlier files stay as they are; the same holds for `members_at`.
+    /// The cluster's id, or 0 if unknown. Like `members_at`, it is left out of the file while 0, so that older files
+    /// stay valid.
     cluster: u64,
     members_at: u64,
     nodes: BTreeMap<u64, u64>,
 }
 
-/// The births that one node knows, its own included.
+/// The data directory ids of this node and of the members that it has seen.
 pub struct Births {
-    /// `None` keeps them in memory only.
+    /// The file's path, or `None` to keep the ids only in memory.
     path: Option<PathBuf>,
     own: u64,
     is_new: bool,
@@ -86,13 +87,13 @@ impl Known {
                 _ => {}
             }
         }
-        // Whatever was edited, cut or repeated renders to another text.
+        // Render the result again and compare, which detects any edited, missing or repeated line.
         (known.render() == text).then_some(known)
     }
 }
 
 impl Births {
-    /// Reads the file in `directory`, or begins one with `draw`, a random number. Blocks.
+    /// Reads the file in `directory`, or creates it with the random number `draw` as this directory's id. Blocks.
     ///
     /// # Errors
     /// [`Fault::Corrupt`], [`Fault::UnknownFormat`], [`Fault::Storage`].
@@ -125,7 +126,7 @@ impl Births {
         })
     }
 
-    /// Births that are forgotten with the process, for tests.
+    /// Creates an instance without a file, for tests.
     #[must_use]
     pub fn in_memory(own: u64) -> Self {
         let known = Known {
@@ -140,25 +141,25 @@ impl Births {
         }
     }
 
-    /// This node's own.
+    /// This node's data directory id.
     #[must_use]
     pub const fn own(&self) -> u64 {
         self.own
     }
 
-    /// Whether this start drew it.
+    /// Whether this process generated the directory's id.
     #[must_use]
     pub const fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// What is known of `node`.
+    /// The recorded data directory id of `node`.
     #[must_use]
     pub fn of(&self, node: u64) -> Option<u64> {
         self.known.lock().nodes.get(&node).copied()
     }
 
-    /// The largest number that is known and was not drawn.
+    /// The largest recorded node id, ignoring the generated ids of replacement nodes.
     #[must_use]
     pub fn last_node(&self) -> Option<u64> {
         self.known
@@ -169,19 +170,19 @@ impl Births {
             .map(|(node, _)| *node)
     }
 
-    /// The number that this directory's cluster drew; 0 as long as it is not known.
+    /// The id of this directory's cluster, or 0 if it is not known yet.
     #[must_use]
     pub fn cluster(&self) -> u64 {
         self.known.lock().cluster
     }
 
-    /// The newest list of members by which somebody was met: the log entry that made it.
+    /// Log index of the newest membership under which a node was recorded.
     #[must_use]
     pub fn members_at(&self) -> u64 {
         self.known.lock().members_at
     }
 
-    /// Notes the cluster of this directory; the first one stays. Durable on return. Blocks.
+    /// Records this directory's cluster id, unless it already has one. Durable on return. Blocks.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -197,11 +198,11 @@ impl Births {
         self.replace(&mut known, next)
     }
 
-    /// Compares, and keeps the birth of a node that is met for the first time, a member by the list of entry `members_at`:
-    /// durable on return. Blocks then.
+    /// Compares a node's data directory id with the recorded one. For a new node, durably records the id, which blocks.
+    /// `members_at` is the log index of a membership that includes the node.
     ///
     /// # Errors
-    /// [`Fault::Storage`]; [`Fault::Invariant`] for one number too many.
+    /// [`Fault::Storage`]; [`Fault::Invariant`] if [`NODES_MAX`] is reached.
     pub fn meet(&self, node: u64, birth: u64, members_at: u64) -> Result<Met, Fault> {
         let mut known = self.known.lock();
         match known.nodes.get(&node) {

@@ -1,7 +1,5 @@
-//! The note in a data directory whose state is not that of the cluster.
-//!
-//! Purpose: a supervisor starts a node again at once, and it could lead before its state is compared the next time.
-//! Callers: `node`.
+//! Marks a data directory whose state has diverged from the cluster's, so that the node cannot start. Otherwise a
+//! supervisor would restart it, and it could become leader before its state is compared again.
 
 use std::path::Path;
 
@@ -10,7 +8,7 @@ use punctual_base::fault::Fault;
 
 const FILE: &str = "diverged";
 
-/// Keeps a node from starting on `directory`. Blocks.
+/// Writes the marker that prevents a node from starting in `directory`. Blocks.
 ///
 /// # Errors
 /// [`Fault::Storage`].
@@ -18,10 +16,10 @@ pub fn note(directory: &Path, why: &str) -> Result<(), Fault> {
     durable::replace(&directory.join(FILE), why.as_bytes())
 }
 
-/// Whether a node may start on `directory`. Blocks.
+/// Fails if `directory` is marked as diverged. Blocks.
 ///
 /// # Errors
-/// [`Fault::Diverged`] with what was noted; [`Fault::Storage`].
+/// [`Fault::Diverged`] with the recorded reason; [`Fault::Storage`].
 pub fn check(directory: &Path) -> Result<(), Fault> {
     let path = directory.join(FILE);
     let Some(why) = durable::read(&path)? else {

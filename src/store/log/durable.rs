@@ -1,7 +1,4 @@
-//! Small files that are replaced as a whole.
-//!
-//! Purpose: write a file so that a crash at any moment leaves the old or the new content.
-//! Callers: [`super::witness`], [`super::identity`], [`super::births`], [`super::trusted_time`].
+//! Reads and atomically replaces small files, so that a crash leaves either the old or the new content.
 
 use bytes::Bytes;
 use punctual_base::framing::fields::{Reader, Writer};
@@ -26,7 +23,7 @@ pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
     replace_with(path, |_| bytes.to_vec())
 }
 
-/// [`replace`], for content that says something about the file that holds it.
+/// Like [`replace`], but builds the content from the new file's handle, so that it can include the file's metadata.
 pub(super) fn replace_with(path: &Path, bytes: impl FnOnce(&File) -> Vec<u8>) -> Result<(), Fault> {
     let step = |what: &str| format!("{what} {}", path.display());
     let temporary = path.with_extension("new");
@@ -42,7 +39,7 @@ pub(super) fn replace_with(path: &Path, bytes: impl FnOnce(&File) -> Vec<u8>) ->
         .map_err(|e| Fault::storage(step("sync the directory of"), e))
 }
 
-/// A binary record: format, version, what `put` writes, and a checksum.
+/// Encodes a record: format, version, the fields that `put` writes, and a checksum.
 pub(super) fn seal((format, version): (u8, u8), put: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut w = Writer::with_capacity(64);
     w.u8(format);
@@ -53,7 +50,7 @@ pub(super) fn seal((format, version): (u8, u8), put: impl FnOnce(&mut Writer)) -
     w.finish()
 }
 
-/// The fields of a record that [`seal`] made; `what` names it in faults.
+/// Verifies a record made by [`seal`], and returns a reader for its fields. `what` names the record in errors.
 pub(super) fn unseal(
     bytes: &[u8],
     expected: (u8, u8),

@@ -1,8 +1,7 @@
-//! Who a data directory belongs to.
+//! Records which node and cluster own a data directory, so that a node cannot start with another node's data or in
+//! another cluster.
 //!
-//! Purpose: keep a node from starting with another node's data or in another cluster.
-//! Callers: `node`, at start.
-//! Invariants: written once, before anything else in the directory; never changed.
+//! Invariant: the file is written once, before anything else in the directory, and is never changed.
 
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,10 +11,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::durable;
 use punctual_base::fault::Fault;
 
-/// The name of a cluster and of a node in it.
+/// A cluster name and a node id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster's id: letters, digits, `.`, `-` and `_`, at most 64.
+    /// The cluster's name: at most 64 letters, digits, `.`, `-` or `_`.
     pub cluster: String,
     /// The node's id, from 1.
     pub node: u64,
@@ -26,7 +25,7 @@ const HEAD: &str = "punctual identity 1";
 /// Why a node may not use a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// It belongs to somebody else.
+    /// The directory belongs to another node or cluster.
     #[error(
         "data directory {directory} belongs to {owner}, but the configuration says {claimant}. If it is the right \
          directory, correct node_id and cluster_name. If the node is new and was never added to a cluster, empty the \
@@ -34,12 +33,12 @@ pub enum ClaimError {
     )]
     Taken {
         directory: PathBuf,
-        /// Whose it is.
+        /// The identity recorded in the directory.
         owner: Identity,
-        /// Who wanted it.
+        /// The identity in the configuration.
         claimant: Identity,
     },
-    /// It cannot be read or written.
+    /// The directory cannot be read or written.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
@@ -62,7 +61,7 @@ fn render(identity: &Identity) -> String {
 }
 
 impl Identity {
-    /// Whether the names are of the form that this file and the peer protocol carry.
+    /// Whether the cluster name and node id are valid for the identity file and the peer protocol.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
@@ -100,10 +99,11 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Lets `directory` be claimed anew, as one that has met nobody. Only for one whose log has never held a vote or an entry.
+    /// Deletes the directory's identity and recorded directory ids, so that it can be claimed again. Only safe if its
+    /// log has never held a vote or an entry.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     pub fn give_up(directory: &Path) -> std::io::Result<()> {
         std::fs::remove_file(directory.join("births"))?;
         std::fs::remove_file(directory.join("identity"))

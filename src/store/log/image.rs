@@ -1,8 +1,6 @@
-//! The log as plain data: what one sequence of writes leads to.
+//! Represents a Raft log in memory. Both log stores use it, so that appending, truncating and purging are defined once.
 //!
-//! Purpose: the rules of the log (no holes, what a truncate and a purge mean) in one place for all implementations.
-//! Callers: `log::mem`, and the log on RocksDB.
-//! Invariants: `records` are consecutive and begin right after `purged`.
+//! Invariant: `records` are consecutive and begin right after `purged`.
 
 use std::collections::VecDeque;
 
@@ -10,11 +8,10 @@ use super::{LogRecord, LogStatus, LogVote, LogWrite, Position};
 use punctual_base::fault::Fault;
 use punctual_base::width;
 
-/// One record and the bytes of the log before it.
+/// A log record with its byte offset in the log.
 #[derive(Clone, Debug)]
 pub struct Placed {
     pub record: LogRecord,
-    /// Bytes of the log before it.
     pub offset: u64,
 }
 
@@ -25,9 +22,9 @@ pub struct Image {
     pub vote: Option<LogVote>,
     /// The last entry that was purged.
     pub purged: Option<Position>,
-    /// What is held, oldest first.
+    /// The entries, oldest first.
     pub records: VecDeque<Placed>,
-    /// Bytes of the log after the last record.
+    /// The byte offset at which the next record will start.
     pub end_offset: u64,
 }
 
@@ -45,7 +42,7 @@ impl Image {
         }
     }
 
-    /// The index of the first record that could be held.
+    /// The index of the oldest record, or of the next one if the log is empty.
     pub fn first_index(&self) -> u64 {
         match self.records.front() {
             Some(first) => first.record.position.index,
@@ -108,7 +105,7 @@ impl Image {
         self.records.push_back(Placed { record, offset });
     }
 
-    /// Drops the records after index `after`; all of them without one.
+    /// Removes the records after index `after`, or all records if it is `None`.
     pub fn truncate_after(&mut self, after: Option<u64>) {
         while let Some(last) = self.records.back() {
             if after.is_some_and(|after| last.record.position.index <= after) {
@@ -119,7 +116,7 @@ impl Image {
         }
     }
 
-    /// Drops the records up to `upto`; an earlier mark than the present one changes nothing.
+    /// Removes the records up to and including `upto`. Does nothing if they are already purged.
     pub fn purge(&mut self, upto: Position) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
@@ -134,7 +131,7 @@ impl Image {
         }
     }
 
-    /// Records from `from` to before `to`, at least one where there is one, up to `max_bytes` together.
+    /// Returns the records in `from..to`, up to `max_bytes` in total. The first record may exceed that limit.
     pub fn read(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogRecord> {
         let mut taken = Vec::new();
         let mut bytes = 0u64;

@@ -1,9 +1,9 @@
-//! The log in memory, with what is durable kept apart from what is only written.
+//! Implements the Raft log in memory for tests and simulation, and tracks which writes are durable.
 //!
-//! Purpose: tests and simulation. A crash keeps everything synced and a chosen prefix of the rest, cut inside an append
-//! too, as a torn write would. Entries lie in files, whose deletion needs no sync.
-//! Callers: tests, `raft-tests`, `serve` never.
-//! Invariants: as [`super`]; in addition the durable image is always a prefix of the submitted writes.
+//! A simulated crash keeps all synced writes and a chosen prefix of the rest, which may end inside an append. Entries
+//! are grouped into simulated files, whose deletion takes effect without a sync.
+//!
+//! Invariants: those of [`super`], and the durable log is always a prefix of the submitted writes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,16 +35,16 @@ impl SyncDevice for InstantSync {
 
 #[derive(Default)]
 struct Inner {
-    /// All submitted writes.
+    /// The log with all submitted writes.
     current: Image,
-    /// What survives a crash.
+    /// The log that would survive a crash.
     durable: Image,
-    /// Submitted, not yet durable.
+    /// Writes that are submitted but not yet durable.
     pending: VecDeque<LogWrite>,
     waiting: VecDeque<Synced>,
     syncing: bool,
     failed: Option<Fault>,
-    /// Counts crashes: a sync that began before one has no say after it.
+    /// Incremented by each crash, so that syncs and handles from before it have no effect.
     life: u64,
 }
 
@@ -75,12 +75,12 @@ impl MemDisk {
         self.inner.lock().pending.len()
     }
 
-    /// Power loss: keeps the first `keep` unsynced writes and, if the next one is an append, its first `torn` entries.
-    /// Handles opened before are dead from here on, their callbacks never run.
+    /// Simulates a power loss. Keeps the first `keep` unsynced writes and, if the next is an append, its first `torn`
+    /// entries. Existing handles stop working, and their callbacks never run.
     pub fn crash(&self, keep: usize, torn: usize) {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
-        // At the worst moment: all files that may go have just gone.
+        // Assume the worst case: every file that may be deleted was deleted just before the crash.
         let first = |image: &Image| image.purged.map_or(0, |at| at.index + 1);
         let gone = deletable(
             inner.current.purged,
@@ -110,7 +110,7 @@ impl MemDisk {
         drop(callbacks);
     }
 
-    /// Another disk with what is durable now, as a backup would hold it.
+    /// Copies the durable content to a new disk, like a backup.
     #[must_use]
     pub fn copied(&self) -> Self {
         let durable = self.inner.lock().durable.clone();
@@ -124,7 +124,7 @@ impl MemDisk {
         }
     }
 
-    /// Everything is gone, as on a new disk.
+    /// Erases the disk.
     pub fn wipe(&self) {
         let callbacks = {
             let mut inner = self.inner.lock();
@@ -139,7 +139,7 @@ impl MemDisk {
         drop(callbacks);
     }
 
-    /// The durable entries, for checks after the fact.
+    /// Returns the durable status and entries, for test assertions.
     #[must_use]
     pub fn durable(&self) -> (LogStatus, Vec<LogRecord>) {
         let inner = self.inner.lock();
@@ -171,7 +171,7 @@ impl MemLog {
         }
     }
 
-    /// A planted bug for a harness to find: callbacks run when the write is submitted, before any sync.
+    /// Injects a bug that the simulation should detect: writes are acknowledged before they are synced.
     #[must_use]
     pub fn acknowledging_before_sync(mut self) -> Self {
         self.acknowledge_early = true;

@@ -1,14 +1,12 @@
-//! The Raft log of one node: votes and entries in one ordered stream.
+//! Defines the storage interface for a node's Raft log, which holds votes and entries in one ordered stream.
+//! [`mem::MemLog`] implements it for tests and simulation, and the `rocks` crate for production.
 //!
-//! Purpose: what `raft` needs of durable storage, with two implementations: [`mem::MemLog`] (separate volatile and
-//! durable images, for tests and simulation) and, behind the `rocks` feature, `rocks::RocksLog`.
-//! Callers: `raft` only.
 //! Invariants:
-//! 1. Writes take effect in the order of [`LogStore::submit`]; each is visible to every reader when it returns.
-//! 2. A [`Synced`] callback runs after its write and all before it are on stable storage, never earlier. After a crash
-//!    the log holds a prefix of the submitted writes that includes every write whose callback ran.
-//! 3. The log has no holes: it holds exactly the indexes above the purge watermark up to the last.
-//! 4. A failed write or sync is final: every later call answers an error, and the node must stop.
+//! 1. Writes take effect in the order of [`LogStore::submit`]. Each is visible to every reader when that call returns.
+//! 2. A [`SyncCallback`] runs only after its write and all earlier ones are on stable storage. After a crash, the log
+//!    holds a prefix of the submitted writes that includes every write whose callback ran.
+//! 3. The log has no gaps. It holds every index after the purge watermark, up to the last entry.
+//! 4. A failed write or sync is permanent. Every later call returns an error, and the node must stop.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,8 +27,8 @@ pub mod remembered;
 pub mod trusted_time;
 pub mod witness;
 
-/// Up to which index files of the log may be deleted, given the last purge that was `submitted` and the last that was `synced`.
-/// A file is gone at once, whatever else waits for its sync: above the synced mark a crash would leave a log without a beginning.
+/// Returns the index up to which log files may be deleted: that of the last `synced` purge, not the last `submitted`
+/// one. File deletion is immediate, so a crash before the purge is synced would leave a log without its first entries.
 #[must_use]
 pub fn deletable(submitted: Option<Position>, synced: Option<u64>) -> Option<u64> {
     match planted("files_dropped_before_sync") {
@@ -39,18 +37,18 @@ pub fn deletable(submitted: Option<Position>, synced: Option<u64>) -> Option<u64
     }
 }
 
-/// A node's vote: for whom, and whether that candidate is known to have won.
+/// A node's Raft vote: the term, the candidate, and whether the candidate is known to have won.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogVote {
     /// Term voted in.
     pub term: u64,
     /// Candidate or leader voted for.
     pub leader: u64,
-    /// Whether a majority has granted it.
+    /// Whether a majority has voted for this candidate.
     pub committed: bool,
 }
 
-/// What an entry carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogBody {
     /// A leader's first entry.
@@ -76,12 +74,11 @@ impl LogBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRecord {
     pub position: Position,
-    /// Its content.
     pub body: LogBody,
 }
 
 impl LogRecord {
-    /// Bytes it takes in memory, on disk and on the wire, headers included (approximate by a few bytes).
+    /// The entry's approximate size in bytes, including headers, in memory, on disk and on the network.
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.body.bytes().len() as u64 + ENTRY_OVERHEAD
@@ -115,7 +112,7 @@ pub enum LogWrite {
     Purge(Position),
 }
 
-/// Runs once, after the write is durable or has failed; on any thread; must not block.
+/// Called once when a write is durable or has failed. It may run on any thread, and must not block.
 pub type Synced = Box<dyn FnOnce(Result<(), Fault>) + Send>;
 
 /// The log of one node. One writer at a time, any number of readers.
@@ -126,35 +123,36 @@ pub trait LogStore: Send + Sync + 'static {
     /// The fault that stopped the log.
     fn status(&self) -> Result<LogStatus, Fault>;
 
-    /// What the log would still hold after a crash at this moment, at least.
+    /// The vote and last index that are guaranteed to survive a crash now.
     fn durable(&self) -> Witnessed;
 
-    /// Puts `write` next in the stream.
+    /// Queues `write` after all earlier writes, and calls `synced` when it is durable.
     ///
     /// # Errors
-    /// [`Fault::Invariant`] if it would leave a hole; the fault that stopped the log. `synced` is then never called.
+    /// [`Fault::Invariant`] if the write would leave a gap, or the fault that stopped the log. `synced` is then never
+    /// called.
     fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault>;
 
-    /// As [`LogStore::submit`], for a caller that can spare the time of a sync: the store may write and sync before it returns,
-    /// which is cheaper than waking a thread and being woken by it.
+    /// Like [`LogStore::submit`], but the store may write and sync on the calling thread, which saves two thread
+    /// wake-ups.
     ///
     /// # Errors
-    /// As [`LogStore::submit`].
+    /// See [`LogStore::submit`].
     fn submit_in_place(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
         self.submit(write, synced)
     }
 
-    /// Entries of `[from, to)` from `from` on, until `max_bytes` of them are read, at least one if `from` is held.
-    /// Starts at the first held entry when `from` is purged; empty when nothing of the range is held.
+    /// Reads the entries in `[from, to)`, up to `max_bytes` in total. The first entry may exceed that limit. If `from`
+    /// was purged, starts at the oldest remaining entry. The result is empty if the log has no entry in the range.
     ///
     /// # Errors
     /// [`Fault::Storage`], [`Fault::Corrupt`].
     fn read(&self, from: u64, to: u64, max_bytes: u64) -> Result<Vec<LogRecord>, Fault>;
 
-    /// Bytes written to this log before entry `index`, counted from its beginning: the difference of two is the size
-    /// of the entries between. `None` if the entry is not held.
+    /// The byte offset of entry `index` since the start of the log, or `None` if the log does not have it. The
+    /// difference of two offsets is the size of the entries between them.
     ///
     /// # Errors
-    /// As [`LogStore::read`].
+    /// See [`LogStore::read`].
     fn offset(&self, index: u64) -> Result<Option<u64>, Fault>;
 }

@@ -1,12 +1,10 @@
-//! How votes, entries and the purge watermark are written down.
+//! Encodes and decodes the stored values of the Raft log: votes, entries and the purge watermark. Each value has an
+//! envelope (format byte, kind, version, body, checksum) that is independent of the Raft library's types.
 //!
-//! Purpose: one envelope (format byte, kind, version, body, checksum) per stored value, independent of the Raft
-//! library's own forms.
-//! Callers: the implementations of [`super::LogStore`].
 //! Invariants:
-//! 1. A layout is frozen once released; a change is a new version beside it. Golden bytes are in the tests.
-//! 2. The checksum of an entry is seeded with the one before it, so a lost, repeated or reordered entry is found even
-//!    when every entry on its own is intact.
+//! 1. A released layout never changes; a change needs a new version. The tests contain the golden bytes.
+//! 2. Each entry's checksum is seeded with the previous entry's checksum. So a lost, repeated or reordered entry is
+//!    detected even if every single entry is intact.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -24,15 +22,15 @@ const KIND_BLANK: u16 = 16;
 const KIND_MEMBERSHIP: u16 = 17;
 const KIND_BATCH: u16 = 18;
 
-/// An entry with what this node's log adds to it.
+/// A log entry together with its byte offset and checksums in this node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub record: LogRecord,
-    /// Bytes of the log before it.
+    /// Number of log bytes before this entry.
     pub offset: u64,
-    /// Checksum of the entry before it (or of the watermark).
+    /// Checksum of the previous entry, or of the watermark.
     pub before: u64,
-    /// Its own checksum, seeded with `before`.
+    /// Checksum of this entry, seeded with `before`.
     pub chain: u64,
 }
 
@@ -41,9 +39,9 @@ pub struct Stored {
 pub struct Watermark {
     /// Last purged entry.
     pub position: Position,
-    /// Checksum that the first held entry is chained to.
+    /// Checksum that seeds the checksum of the first remaining entry.
     pub chain: u64,
-    /// Bytes of the log up to and with that entry.
+    /// Number of log bytes up to and including the last purged entry.
     pub offset: u64,
 }
 
@@ -104,7 +102,7 @@ fn check(bytes: &Bytes, seed: u64, what: &'static str) -> Result<(Bytes, u64), F
     Ok((body, stored))
 }
 
-/// A vote with its checksum.
+/// Encodes a vote and appends its checksum.
 pub fn encode_vote(vote: &LogVote) -> Vec<u8> {
     let mut w = Writer::with_capacity(32);
     envelope(&mut w, KIND_VOTE);
@@ -114,10 +112,10 @@ pub fn encode_vote(vote: &LogVote) -> Vec<u8> {
     seal(w, 0).0
 }
 
-/// Reads what [`encode_vote`] wrote.
+/// Decodes the output of [`encode_vote`].
 ///
 /// # Errors
-/// [`Fault::UnknownFormat`] for a newer build's; [`Fault::Corrupt`] for anything else.
+/// [`Fault::UnknownFormat`] if a newer release wrote the value; [`Fault::Corrupt`] for anything else.
 pub fn decode_vote(bytes: &Bytes) -> Result<LogVote, Fault> {
     let (body, _) = check(bytes, 0, "vote")?;
     let mut r = Reader::new(body, "vote");
@@ -133,7 +131,7 @@ pub fn decode_vote(bytes: &Bytes) -> Result<LogVote, Fault> {
     Ok(vote)
 }
 
-/// A purge mark with its checksum.
+/// Encodes the purge watermark and appends its checksum.
 pub fn encode_watermark(mark: &Watermark) -> Vec<u8> {
     let mut w = Writer::with_capacity(64);
     envelope(&mut w, KIND_PURGED);

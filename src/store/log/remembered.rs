@@ -1,15 +1,14 @@
-//! What the logs of the other nodes held.
+//! Stores the highest vote and log index that each of the other nodes has reported.
 //!
-//! Purpose: a node that is started from an old copy of its data directory has forgotten votes and entries that others
-//! count on, and nothing on its own disk says so. So every node remembers the most that each of the others has said of its
-//! log, and tells it when it asks.
-//! Callers: `node` opens it; `raft::recall` notes and tells.
+//! A node that starts from an old copy of its data directory has lost votes and entries that others rely on, and its
+//! own disk does not show the loss. It detects the loss by asking its peers for these positions.
+//!
 //! Invariants:
-//! 1. What is remembered of a node only grows, and that node once had it on its disk.
-//! 2. It is never the authority: losing it, or the last minute of it, costs only this check.
-//! 3. At most [`NODES_MAX`](super::births::NODES_MAX) nodes are remembered.
-//! 4. The file names its own inode and time of creation, so a copy of it knows that it is one. It is not written again before
-//!    [`Remembered::adopt`]: a restart does not make it the original.
+//! 1. The position stored for a node only grows, and was once durable on that node's disk.
+//! 2. The positions are only advisory: losing the file, or its last minute of updates, only weakens this check.
+//! 3. The file lists at most `NODES_MAX` nodes.
+//! 4. The file records its own inode and creation time, so a copy can be detected. A copy is not rewritten before
+//!    [`PeerLogPositions::adopt`], so it is still detected after a restart.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -31,20 +30,21 @@ const VERSION: u8 = 2;
 #[derive(Default)]
 struct Known {
     logs: BTreeMap<u64, Witnessed>,
-    /// The file says less.
+    /// Whether there are changes that have not been written to the file.
     is_new: bool,
     is_copy: bool,
 }
 
-/// What one node remembers of the others.
+/// The last known log positions of the other nodes.
 #[derive(Default)]
 pub struct Remembered {
-    /// `None` keeps it in memory only. Locked while the file is written.
+    /// Path of the file, or `None` to keep the positions only in memory. Locked while the file is written.
     path: Mutex<Option<PathBuf>>,
     known: Mutex<Known>,
 }
 
-/// What no copy shares with its original. The inode alone would not do: a deleted one is used again at once.
+/// Returns a number that differs between a file and its copies. The inode alone is not enough, because the inode of a
+/// deleted file is reused immediately.
 fn mark(file: io::Result<Metadata>) -> u64 {
     let Ok(file) = file else { return 0 };
     let created = file.created().unwrap_or(UNIX_EPOCH);
@@ -77,7 +77,7 @@ fn decode(bytes: &[u8]) -> Result<(u64, BTreeMap<u64, Witnessed>), Fault> {
 }
 
 impl Remembered {
-    /// Reads the file in `directory`, if there is one. A damaged one is begun anew. Blocks.
+    /// Reads the file in `directory`, if it exists. A damaged file is replaced with an empty one. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -99,7 +99,7 @@ impl Remembered {
         Ok(remembered)
     }
 
-    /// That of a copied directory, in memory, for the simulation.
+    /// Creates an in-memory instance that reports a copied data directory. The simulation uses it.
     #[must_use]
     pub fn of_a_copy() -> Self {
         let remembered = Self::default();
@@ -107,26 +107,26 @@ impl Remembered {
         remembered
     }
 
-    /// Whether the data directory was copied file by file. An image of a whole disk does not show.
+    /// Whether the data directory was copied file by file. A copy made from a whole-disk image is not detected.
     #[must_use]
     pub fn is_copy(&self) -> bool {
         self.known.lock().is_copy
     }
 
-    /// The copy is the node's data directory from now on. The file follows with [`Self::write`].
+    /// Accepts the copy as the node's data directory. The next [`Self::write`] saves this.
     pub fn adopt(&self) {
         let mut known = self.known.lock();
         (known.is_copy, known.is_new) = (false, true);
     }
 
-    /// The most that is known of the log of `node`.
+    /// Returns the highest vote and log index that `node` has reported.
     #[must_use]
     pub fn of(&self, node: u64) -> Witnessed {
         let known = self.known.lock();
         known.logs.get(&node).copied().unwrap_or_default()
     }
 
-    /// Notes what `node` says of its log. The file follows with [`Self::write`].
+    /// Records the log position that `node` reported. The next [`Self::write`] saves it.
     pub fn note(&self, node: u64, log: Witnessed) {
         let mut known = self.known.lock();
         let before = known.logs.get(&node).copied();
@@ -140,7 +140,7 @@ impl Remembered {
         }
     }
 
-    /// Writes the file if it says less than is known. Blocks.
+    /// Writes the file if there are unsaved changes. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`Fault::Storage`].

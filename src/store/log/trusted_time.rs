@@ -1,9 +1,8 @@
-//! What time it was when the machine started, as a clock said that somebody vouched for.
+//! Stores the time at which the machine booted, according to a trusted clock. A process that restarts without a reboot
+//! adds the machine's uptime to this value, and so detects a wall clock that was changed meanwhile.
 //!
-//! Purpose: a process that starts again on a running machine knows by the machine's own clock how long it was away, so
-//! that a wall clock which was moved meanwhile is found out. Callers: `node` keeps it for the leader.
-//! Invariants: what was written since another start of the machine says nothing; a damaged file says nothing either, since
-//! everything in it can be learned again.
+//! Invariant: a file from an earlier boot is ignored. So is a damaged file, because its content can be determined
+//! again.
 
 use std::path::Path;
 
@@ -24,7 +23,7 @@ fn render(boot: &str, zero: Timestamp) -> String {
     format!("{text}checksum {sum:016x}\n")
 }
 
-/// What is kept in `directory` since the machine's start `boot`. Blocks.
+/// Reads the boot time stored in `directory`, if it belongs to the boot id `boot`. Blocks on disk I/O.
 ///
 /// # Errors
 /// [`Fault::Storage`].
@@ -38,7 +37,7 @@ pub fn read(directory: &Path, boot: &str) -> Result<Option<Timestamp>, Fault> {
     Ok(zero.filter(|zero| render(boot, *zero) == text))
 }
 
-/// Keeps `zero` for starts of this process after the machine's start `boot`. Blocks.
+/// Stores `zero` as the boot time for the boot id `boot`. Blocks on disk I/O.
 ///
 /// # Errors
 /// [`Fault::Storage`].

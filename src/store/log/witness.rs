@@ -1,11 +1,11 @@
-//! A record beside the log of what the log must at least contain.
+//! Records the Raft log's durable vote and last index (its high-water mark) in a separate file, named `witness`.
 //!
-//! Purpose: notice that a disk has silently lost what was once synced (a flipped bit in a write-ahead log is enough to make
-//! RocksDB drop everything after it). A node that went on would forget its vote and entries that others count on.
-//! Callers: [`super::rocks`](super) raises and lowers it; `node` opens it before the log.
+//! The mark reveals that a disk has silently lost synced data. One flipped bit in a write-ahead log makes RocksDB drop
+//! everything after it, and the node would then forget votes and entries that other nodes rely on.
+//!
 //! Invariants:
-//! 1. The record is a lower bound: it is raised only after a sync and lowered, synced, before a truncation.
-//! 2. It is never the authority: it can stop a node, never change its log.
+//! 1. The mark never exceeds the log: it is raised only after a sync, and is lowered and synced before a truncation.
+//! 2. The mark can stop a node, but never changes its log.
 
 use std::path::{Path, PathBuf};
 
@@ -20,21 +20,21 @@ use punctual_base::framing::fields::{Reader, Writer};
 const FORMAT: u8 = 0xA9;
 const VERSION: u8 = 1;
 
-/// How a node that must not go on under its number takes part again.
+/// Instructions for the operator: how a node that has lost data can rejoin its cluster.
 pub const WAY_BACK: &str = "empty its data directory and start it again. If the cluster has no peer_secret or no [[peers]], do this instead: remove \
  the node (`punctual cluster remove-member N`), empty its data directory, start it with --join under a node_id that was \
  never used, and add it (`punctual cluster add-member`)";
 
-/// What was durable once.
+/// A vote and a log index that are known to have been durable on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witnessed {
     pub vote: Option<LogVote>,
-    /// The last index.
+    /// Index of the last log entry.
     pub last: Option<u64>,
 }
 
 impl Witnessed {
-    /// The more of both.
+    /// Returns the higher of the two votes together with the higher of the two indexes.
     #[must_use]
     pub fn or_more(self, other: Self) -> Self {
         Self {
@@ -43,10 +43,10 @@ impl Witnessed {
         }
     }
 
-    /// Compares a log with it.
+    /// Checks that the log has reached this vote and index.
     ///
     /// # Errors
-    /// [`Loss`], for people, when the log holds less.
+    /// [`LogDataLoss`], with a message for the operator, if the log is behind.
     pub fn check(&self, status: &LogStatus) -> Result<(), Loss> {
         let last = status.last.map(|p| p.index);
         if last < self.last {
@@ -94,7 +94,7 @@ impl Witnessed {
     }
 }
 
-/// Why a node must not go on with the log it finds.
+/// The log has lost durable data, so the node must not continue with it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the log has lost data that was durable: {what}. This node cannot safely rejoin with this data. If it is part of a \
@@ -106,7 +106,7 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// `what` is wrong with the log, in words that follow a colon.
+    /// Creates the error. `what` describes the problem, and follows a colon in the message.
     pub fn of(what: impl Into<String>) -> Self {
         Self { what: what.into() }
     }
@@ -132,25 +132,25 @@ fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
 
 #[derive(Default)]
 struct Values {
-    /// Durable in the log.
+    /// The position that is durable in the log.
     durable: Witnessed,
-    /// In the file.
+    /// The position that is stored in the file.
     written: Witnessed,
 }
 
-/// The record of one node.
+/// A file with the vote and last index that this node's log is known to have reached.
 pub struct Witness {
     path: PathBuf,
     values: Mutex<Values>,
-    /// Held while the file is written, so that a raise never overtakes a lowering.
+    /// Locked while the file is written, so that a concurrent `raise` cannot undo a `lower`.
     file: Mutex<()>,
 }
 
 impl Witness {
-    /// Opens the record in `directory`, which must exist.
+    /// Opens the file in `directory`. The directory must exist.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`] for a damaged record: treat it as a loss.
+    /// [`Fault::Corrupt`] if the file is damaged. Treat that as data loss.
     pub fn open(directory: &Path) -> Result<Self, Fault> {
         let path = directory.join("witness");
         let written = match durable::read(&path)? {
@@ -167,7 +167,7 @@ impl Witness {
         })
     }
 
-    /// Replaces the record by what `status` shows, whatever it said before: the way of `--accept-data-loss`.
+    /// Overwrites the file with the position in `status`. This implements `--accept-data-loss`.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -179,32 +179,32 @@ impl Witness {
         durable::replace(&directory.join("witness"), &encode(&record))
     }
 
-    /// Compares the log with the record.
+    /// Checks that the log has reached the position in the file.
     ///
     /// # Errors
-    /// [`Loss`], for people, when the log holds less than it must.
+    /// [`LogDataLoss`], with a message for the operator, if the log is behind.
     pub fn check(&self, status: &LogStatus) -> Result<(), Loss> {
         self.written().check(status)
     }
 
-    /// What the file says.
+    /// Returns the position that is stored in the file.
     #[must_use]
     pub fn written(&self) -> Witnessed {
         self.values.lock().written
     }
 
-    /// What was observed last: durable, perhaps not yet in the file.
+    /// Returns the latest durable position, which may not be in the file yet.
     #[must_use]
     pub fn observed(&self) -> Witnessed {
         self.values.lock().durable
     }
 
-    /// Notes what is durable now. Cheap; the file follows with [`Self::raise`].
+    /// Records the current durable position in memory. [`Self::raise`] writes it to the file.
     pub fn observe(&self, vote: Option<LogVote>, last: Option<u64>) {
         self.values.lock().durable = Witnessed { vote, last };
     }
 
-    /// Writes what was observed, if it differs from the file. Blocks.
+    /// Writes the latest durable position to the file, if it has changed. Blocks on disk I/O.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -220,10 +220,10 @@ impl Witness {
         self.write(record)
     }
 
-    /// Makes sure, durably, that the record claims nothing above `after`. Blocks.
+    /// Durably lowers the stored index to at most `after`, before the log is truncated. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Fault::Storage`]; then the truncation must not be carried out.
+    /// [`Fault::Storage`]. The log must then not be truncated.
     pub fn lower(&self, after: Option<u64>) -> Result<(), Fault> {
         let _one_at_a_time = self.file.lock();
         let record = {
@@ -301,7 +301,7 @@ mod tests {
         witness.lower(Some(6))?;
         assert!(Witness::open(dir.path())?.check(&status(3, 6)).is_ok());
         assert!(Witness::open(dir.path())?.check(&status(3, 5)).is_err());
-        // A raise that follows must not bring the old bound back.
+        // A later `raise` must not restore the old index.
         witness.raise()?;
         assert!(Witness::open(dir.path())?.check(&status(3, 6)).is_ok());
         Ok(())

@@ -1,10 +1,7 @@
-//! One immutable-by-sharing image of all families in memory.
+//! Holds the rows of all column families in copy-on-write maps. A [`MemStore`](super::MemStore) uses such images for
+//! its visible and durable content, snapshots and checkpoints, because they are cheap to clone.
 //!
-//! Purpose: the content of a [`MemStore`](super::MemStore): visible, durable, snapshots and
-//! checkpoints are all images, and copying one costs a few reference counts.
-//! Callers: `store::mem` only.
-//! Invariant: an image never changes through a clone of it (persistent maps, copied node by node on
-//! write).
+//! Invariant: changing a clone never changes the original image.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,7 +11,7 @@ use imbl::OrdMap;
 use crate::{Direction, Family, KeyRange, PerFamily, View, Visit, WriteBatch};
 use punctual_base::fault::Fault;
 
-/// Shared bytes: a node of the map that is copied copies counts, not contents.
+/// Reference-counted bytes, so that copying a map node does not copy its keys and values.
 pub(super) type Bytes = Arc<[u8]>;
 
 /// The rows of one family.
@@ -23,7 +20,7 @@ pub(super) type Rows = OrdMap<Bytes, Bytes>;
 /// One put (`Some`) or delete (`None`).
 pub(super) type Op = (Family, Bytes, Option<Bytes>);
 
-/// A batch whose bytes can be shared between the pending list and the image.
+/// Converts `batch` into operations whose bytes can be shared between the pending list and the image.
 pub(super) fn share(batch: WriteBatch) -> Result<Vec<Op>, Fault> {
     batch
         .ops
@@ -53,12 +50,10 @@ impl Image {
         }
     }
 
-    /// The rows of `family`.
     pub(super) fn rows(&self, family: Family) -> &Rows {
         self.rows.get(family)
     }
 
-    /// The rows of `family`, to change.
     pub(super) fn rows_mut(&mut self, family: Family) -> &mut Rows {
         self.rows.get_mut(family)
     }

@@ -1,10 +1,10 @@
-//! Crashes and faults of the memory store; the rest is the conformance suite.
+//! Tests crashes and injected faults in the in-memory store. The conformance suite covers its other behaviour.
 
 use super::*;
 use crate::conformance::{Subject, contents, copy, puts};
 use crate::conformance_suite;
 
-/// The memory store; a restart keeps half of what was not flushed.
+/// Conformance test subject for the in-memory store. A restart keeps half of the unflushed writes.
 struct Memory;
 
 impl Subject for Memory {

@@ -1,11 +1,8 @@
-//! Images as files: what a checkpoint in memory hands out and a staging takes in.
+//! Converts the in-memory store's content to and from checkpoint files. There are several files of different sizes,
+//! each with a checksum, so that tests and the simulation detect an incomplete or mixed-up snapshot transfer.
 //!
-//! Purpose: give snapshot transfer in tests and simulation real files (several, of different sizes,
-//! checked when read back), so that a torn or mixed-up transfer is seen.
-//! Callers: `store::mem` only.
-//! Format of a file `<family>.rows`: rows as key length (u32), value length (u32), key, value; then
-//! the number of rows (u64) and the XXH3 sum of everything before the sum (u64). Integers are
-//! little-endian.
+//! Each row in a file `<family>.rows` consists of key length (u32), value length (u32), key and value. The file ends
+//! with the number of rows (u64) and the XXH3 checksum of all preceding bytes (u64). Integers are little-endian.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,7 +67,7 @@ impl Checkpoint for MemCheckpoint {
     }
 }
 
-/// The image that `files` hold: every family's file, each whole, and nothing else.
+/// Decodes an image from `files`, which must contain exactly one complete file for each column family.
 pub(super) fn decode_all(files: &BTreeMap<String, Vec<u8>>) -> Result<Image, Fault> {
     if files.len() != Family::COUNT {
         let count = files.len();

@@ -1,4 +1,4 @@
-//! The types of rows that stay decoded in memory, and how much memory they use.
+//! Defines which row types stay decoded in memory, and estimates their memory use.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -15,12 +15,12 @@ use punctual_model::schedule::{
 
 /// A row that is read or replaced several times for one job.
 pub trait Hot: Stored + PartialEq + Debug + Send + Sync {
-    /// An estimate of the memory that it points to. `None` if it has a rare part that is not counted here.
+    /// Estimates the row's heap memory in bytes. Returns `None` if the row uses a rare field that is not counted here.
     fn heap_bytes(&self) -> Option<usize>;
 }
 
-// The structs are destructured without `..`, so that the compiler asks about every new field. `_` means that a field points
-// to no memory.
+// The structs are destructured without `..`, so that a new field causes a compile error here. `_` marks a field that
+// owns no heap memory.
 
 impl Hot for Execution {
     fn heap_bytes(&self) -> Option<usize> {
@@ -157,7 +157,7 @@ fn ids(all: &[ExecutionId]) -> usize {
     size_of_val(all) + texts(all.iter().map(|id| Some(id.as_str())))
 }
 
-/// A node of the standard library's map has space for eleven entries, and is about half full.
+/// Estimates the memory of a `BTreeMap`'s nodes. Each node has space for eleven entries, and is about half full.
 fn nodes<K, V>(map: &BTreeMap<K, V>) -> usize {
     map.len().div_ceil(6) * 11 * size_of::<(K, V)>()
 }

@@ -1,4 +1,4 @@
-//! What a [`Txn`] shows and writes, against plain maps.
+//! Tests the reads and writes of a [`Txn`] by comparing them with plain maps.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// One family's worth of rows with a count of reads.
+/// A view backed by a map, which counts its reads.
 #[derive(Default)]
 struct Rows {
     rows: BTreeMap<(Family, Vec<u8>), Vec<u8>>,

@@ -1,19 +1,19 @@
-//! The rows that [`WriteBack`](super::WriteBack) holds in memory.
+//! Holds the in-memory rows of [`WriteBack`](super::WriteBack), and tracks their size.
 
 use imbl::OrdMap;
 
 use crate::overlay::PendingRow;
 use crate::{Family, InlineKey, KeyRange, PerFamily, Row, WriteBatch};
 
-/// The memory of a row without its content, in a map node that is half full.
+/// Memory overhead of one row, assuming that map nodes are half full.
 const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, Slot)>();
 
-/// What the store behind the buffer has under a key.
+/// The state of a buffered key in the underlying store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum InStore {
-    /// So deleting the row needs no write.
+    /// The store does not have the key, so deleting the row needs no write.
     Nothing,
-    /// So the row needs no write.
+    /// The store has the same value, so the row needs no write.
     Same,
     Unknown,
 }
@@ -29,7 +29,7 @@ fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
     SLOT_BYTES + key.heap_bytes() + row.map_or(0, Row::memory)
 }
 
-/// The maps are persistent, so a snapshot copies no rows.
+/// Buffered rows by column family. The maps are copy-on-write, so a snapshot copies no rows.
 #[derive(Clone, Default)]
 pub(super) struct Buffer {
     slots: PerFamily<OrdMap<InlineKey, Slot>>,
@@ -51,7 +51,7 @@ impl Buffer {
         }
     }
 
-    /// Holds `row`, which must equal what a read of `key` returns.
+    /// Caches `row` without marking it as changed. It must be the current value of `key`.
     pub(super) fn keep(&mut self, family: Family, key: InlineKey, row: Row) {
         let (row, in_store) = (Some(row), InStore::Same);
         self.set(family, key, Slot { row, in_store });

@@ -1,4 +1,5 @@
-//! What the buffer keeps from the store. The conformance suite checks the rest.
+//! Tests which reads and writes the buffer saves the underlying store. The conformance suite covers its other
+//! behaviour.
 
 use proptest::prelude::*;
 
@@ -106,7 +107,7 @@ fn a_large_hot_row_is_encoded_at_once() {
     assert!(!Row::hot(large).unwrap().is_decoded());
 }
 
-/// Sets all keys of one byte to `value`.
+/// Sets all 256 one-byte keys to `value`.
 fn bulk_load(store: &impl StateStore, value: u8) {
     change(store, |txn| {
         (0..=u8::MAX).for_each(|key| txn.put(Family::Live, vec![key], vec![value]))
@@ -134,7 +135,7 @@ fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
     store
         .read_ahead(Family::Live, keys().rev().collect())
         .unwrap();
-    // A change behind the buffer shows which reads reach the store.
+    // Change the underlying store directly, to see which reads reach it.
     bulk_load(&*store.store, 2);
     let in_memory = || {
         keys()

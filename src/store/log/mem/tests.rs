@@ -1,4 +1,4 @@
-//! Tests of the log in memory, and of the contract in [`super::super`] on it.
+//! Tests that the in-memory log keeps the invariants of [`super::super`].
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ fn record(term: u64, index: u64) -> LogRecord {
     }
 }
 
-/// A device whose syncs end when the test says so.
+/// A device whose syncs the test completes manually.
 #[derive(Default)]
 struct Manual(Mutex<Vec<Synced>>);
 
