@@ -1,8 +1,8 @@
-//! Reading bodies: strict, with the place of what is wrong.
+//! Parses JSON request bodies strictly, and reports errors with JSON pointers. Unknown fields are rejected here,
+//! because the `wire` types accept them for the sake of clients. This module also implements merge patches, and the
+//! canonical JSON that idempotency checks compare.
 //!
-//! Purpose: JSON into the types of `wire`, unknown fields refused (those types are lenient, for clients); merge patches;
-//! the canonical form that idempotency compares. Callers: handlers, `api::idempotency`.
-//! Invariants: nothing here recurses deeper than [`DEPTH_MAX`]; raw values keep their text.
+//! Invariants: nothing recurses deeper than [`DEPTH_MAX`], and raw values keep their original text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,16 +15,16 @@ use crate::problem::{Code, Error};
 use crate::strict::{Notes, Strict};
 use punctual_wire::FieldError;
 
-/// Longest merge patch: a payload at its bound, and ample room for the rest of a schedule.
+/// Maximum size of a merge patch: enough for the largest payload and the rest of a schedule.
 const PATCH_BYTES: usize = 1 << 20;
 
-/// Deepest nesting that merge and canonical form look into; below it text is compared as it is.
+/// Maximum nesting depth for merging and canonicalising. Deeper values are treated as opaque text.
 const DEPTH_MAX: usize = 64;
 
-/// Reads a body that must be there.
+/// Parses a required request body.
 ///
 /// # Errors
-/// `malformed_json` for bytes that are no JSON, else `invalid_request` with a pointer.
+/// `malformed_json` if the body is not JSON; otherwise `invalid_request` with a JSON pointer.
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(Error::new(Code::MalformedJson, "a JSON body is required"));
@@ -51,10 +51,10 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     }
 }
 
-/// Reads a body that may be left out; an empty one is `{}`.
+/// Parses an optional request body. An empty body gives the default value.
 ///
 /// # Errors
-/// As [`read`].
+/// The same as [`read`].
 pub fn read_or_default<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, Error> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Ok(T::default());
@@ -89,7 +89,7 @@ fn unreadable(error: &serde_json::Error, pointer: &str) -> Error {
     }
 }
 
-/// serde_json ends data errors with a position in the text; the pointer says it better.
+/// Removes the line and column from a `serde_json` error message, because the JSON pointer is more useful.
 fn without_position(text: &str) -> String {
     match text.rfind(" at line ") {
         Some(at) => text.get(..at).unwrap_or(text).to_owned(),
@@ -99,7 +99,7 @@ fn without_position(text: &str) -> String {
 
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Members of an object as they were sent, a name that is there twice included.
+/// The members of a JSON object in their original order, including duplicate names.
 struct MemberList<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for MemberList<'a> {
@@ -127,7 +127,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for MemberList<'a> {
 /// Applies a JSON merge patch (RFC 7396). Values that the patch does not touch keep their text.
 ///
 /// # Errors
-/// `malformed_json` when one of them is no JSON.
+/// `malformed_json` if `target` or `patch` is not JSON. A patch that is too large, is not an object or has duplicate
+/// names is rejected too.
 pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
     let malformed = |e: serde_json::Error| {
         Error::new(Code::MalformedJson, format!("the body is not JSON: {e}"))
@@ -153,7 +154,7 @@ pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(out.into_bytes())
 }
 
-/// Notes the names that an object has twice: merging would keep one of the two values and drop the other.
+/// Reports duplicate member names, because merging would silently drop one of the values.
 fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues) {
     if depth == 0 || !is_object(value) {
         return;
@@ -169,8 +170,8 @@ fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues
     }
 }
 
-/// What a merge patch removes, as a document of its own: members that are `null`, at the top and in the members of it
-/// that `objects` names. A removal leaves nothing behind in the merged document, so a misspelt one is found only here.
+/// Extracts the `null` members of a merge patch, at the top level and inside the members named in `objects`. Removals
+/// leave no trace in the merged document, so misspelt names can be found only in this result.
 #[must_use]
 pub fn removals(patch: &[u8], objects: &[&str]) -> Vec<u8> {
     let top: Option<&RawValue> = serde_json::from_slice(patch).ok();

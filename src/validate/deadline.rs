@@ -1,4 +1,4 @@
-//! The limit on the CPU time of one request. Validation that can take long checks it between steps.
+//! Limits the computing time of one request. Validation that can take long checks the limit between steps.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use punctual_base::time::{Clock, Millis};
 use punctual_wire::limits;
 
 thread_local! {
-    /// Set while this thread computes for a request: a clock, and when the request has used up its computing time.
+    /// The clock and the deadline of the request that this thread is computing for, if any.
     static DEADLINE: RefCell<Option<(Arc<dyn Clock>, Millis)>> = const { RefCell::new(None) };
 }
 
@@ -19,7 +19,7 @@ pub fn is_out_of_time() -> bool {
     })
 }
 
-/// Clears [`DEADLINE`], also after a panic.
+/// Guard that clears [`DEADLINE`] when it is dropped, including after a panic.
 pub struct Computing;
 
 impl Computing {

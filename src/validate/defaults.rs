@@ -1,7 +1,6 @@
-//! What a request means where it says nothing.
+//! Defines the default values of fields that a request omits. Defaults of stored fields come from `model`.
 //!
-//! Callers: `convert` and handlers fill in what is missing; `openapi` shows it. Defaults that are stored are those of
-//! `model`. Invariant: no other place of the API names a default.
+//! Invariant: no other part of the API defines a default.
 
 use std::collections::BTreeMap;
 
@@ -20,43 +19,43 @@ use punctual_state::history;
 use punctual_wire::limits::{self, Bound};
 use punctual_wire::{self as wire, Span};
 
-/// How long a token that another one minted holds.
+/// Default lifetime of a derived token.
 pub const MINTED_LIFE_MS: u64 = 12 * 3_600_000;
-/// How long the former secret of a token holds.
+/// Default time for which a token's old secret stays valid after a rotation.
 pub const OLD_SECRET_MS: u64 = 3_600_000;
-/// Priority of an execution.
+/// Default priority of an execution.
 pub const PRIORITY: u8 = 5;
-/// How long work is kept for the workers that it prefers.
+/// Default time for which a job is reserved for its preferred workers.
 pub(crate) const PREFERS_WAIT: Millis = Millis::secs(10);
-/// Leases of a claim.
+/// Default maximum number of leases that one claim returns.
 pub const CLAIM_LEASES: u32 = 1;
-/// Payload bytes of a claim.
+/// Default maximum number of payload bytes that one claim returns.
 pub const CLAIM_BYTES: u64 = 1_048_576;
 /// How long a claim waits for work.
 pub const CLAIM_WAIT_MS: u64 = 20_000;
 /// How long a read waits for a result.
 pub const READ_WAIT_MS: u64 = 0;
-/// Length of a lease.
+/// Default duration of a lease.
 pub const LEASE_MS: u64 = 30_000;
-/// Delay of a lease that is given back.
+/// Default delay before a released job can be claimed again.
 pub const RELEASE_DELAY_MS: u64 = 0;
-/// Whether a failed attempt may be followed by another.
+/// Whether a failed attempt may be retried by default.
 pub const RETRYABLE: bool = true;
-/// Grants of a rate at one instant.
+/// Default number of leases that a rate limit allows at once.
 pub const BURST: u32 = 1;
 /// Occurrences that the overlap policy `buffer` keeps.
 pub(crate) const OVERLAP_BUFFER: u32 = 10;
-/// Handler of notices.
+/// Default kind (handler name) of notification jobs.
 pub(crate) const NOTICE_KIND: &str = "notice";
-/// Shortest time between two notices of a schedule about the same event.
+/// Default minimum time between a schedule's notifications about the same event.
 pub(crate) const NOTICE_EVERY: Millis = Millis::minutes(5);
-/// Occurrences of a preview.
+/// Default number of occurrences in a schedule preview.
 pub const OCCURRENCES: u32 = 10;
-/// Delays of a preview.
+/// Default number of delays in a retry preview.
 pub const DELAYS: u32 = 20;
-/// Items of a page.
+/// Default number of items on a page.
 pub const PAGE_SIZE: u64 = 100;
-/// Things that an operation deals with in a second.
+/// Default number of items that a bulk operation processes per second.
 pub const OPERATION_RATE: u32 = 200;
 /// Share of failures above which an operation pauses itself, in percent.
 pub const MAX_FAILED: u32 = 50;
@@ -64,12 +63,12 @@ pub const MAX_FAILED: u32 = 50;
 pub const FEED_RETENTION: Millis = Millis::days(1);
 /// How long the data of a deleted tenant stays.
 pub const TENANT_HOLD: Millis = Millis::days(1);
-/// Whether a new member votes as soon as it has the log.
+/// Whether a new member becomes a voter as soon as it has caught up with the log.
 pub const VOTER: bool = true;
-/// Time zone of a rule.
+/// Default time zone of a rule.
 const TIME_ZONE: &str = "UTC";
 
-/// By type, the fields that a request may leave out, with what the server puts in their place.
+/// Returns the optional fields of each request type, with their default values.
 pub fn filled() -> Vec<(&'static str, Value)> {
     let mut all = policies();
     all.extend(definitions());
@@ -206,7 +205,7 @@ fn calls() -> Vec<(&'static str, Value)> {
     ]
 }
 
-/// Query parameters that are numbers: name, row and default.
+/// Numeric query parameters: name, allowed range and default.
 pub const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
     ("count", &limits::PREVIEW_COUNT, Some(OCCURRENCES as u64)),
     (

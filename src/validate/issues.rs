@@ -1,7 +1,6 @@
-//! Collects what is wrong with the fields of a request.
+//! Collects the validation errors of a request, so that the client learns of all invalid fields at once.
 //!
-//! Purpose: a converter goes on after the first wrong field, so that the caller is told all of them at once.
-//! Callers: `validate::convert`, handlers. Invariant: a converter's result is used only when [`Issues::finish`] is `Ok`.
+//! Invariant: a converter's result is used only if [`ValidationErrors::finish`] returns `Ok`.
 
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;
@@ -9,34 +8,34 @@ use punctual_base::width;
 use punctual_wire::limits::Bound;
 use punctual_wire::{FieldError, Span};
 
-/// Most wrong fields reported at once.
+/// Maximum number of invalid fields in one error response.
 const ISSUES_MAX: usize = 50;
 
-/// Where in the body a converter is. Borrowed down the call chain; text is made only for an error.
+/// The path of a value in the request body. Each level borrows its parent, so a string is built only for an error.
 #[derive(Clone, Copy, Debug)]
 pub enum At<'a> {
     /// The body itself.
     Root,
-    /// A member.
+    /// A field of an object.
     Key(&'a At<'a>, &'a str),
-    /// An element.
+    /// An element of an array.
     Index(&'a At<'a>, usize),
 }
 
 impl<'a> At<'a> {
-    /// The member `name` of this place.
+    /// Returns the path of the field `name` under this path.
     #[must_use]
     pub const fn key(&'a self, name: &'a str) -> At<'a> {
         At::Key(self, name)
     }
 
-    /// The element `index` of this place.
+    /// Returns the path of the array element `index` under this path.
     #[must_use]
     pub const fn index(&'a self, index: usize) -> At<'a> {
         At::Index(self, index)
     }
 
-    /// As a JSON pointer (RFC 6901).
+    /// Formats the path as a JSON pointer (RFC 6901).
     #[must_use]
     pub fn pointer(&self) -> String {
         match self {
@@ -52,7 +51,7 @@ impl<'a> At<'a> {
     }
 }
 
-/// A member name inside a JSON pointer.
+/// Escapes a field name for use in a JSON pointer.
 #[must_use]
 pub fn escape(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
@@ -64,12 +63,12 @@ pub struct Issues {
 }
 
 impl Issues {
-    /// Notes one.
+    /// Records an error for the field at `at`.
     pub fn add(&mut self, at: &At<'_>, code: &str, detail: impl Into<String>) {
         self.add_at(at.pointer(), code, detail);
     }
 
-    /// Notes one at a pointer made elsewhere.
+    /// Records an error for the field at a JSON pointer.
     pub fn add_at(&mut self, pointer: String, code: &str, detail: impl Into<String>) {
         if self.errors.len() < ISSUES_MAX {
             self.errors.push(FieldError {
@@ -80,16 +79,15 @@ impl Issues {
         }
     }
 
-    /// Whether nothing was noted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.errors.is_empty()
     }
 
-    /// `Ok` when nothing was noted.
+    /// Ends the validation.
     ///
     /// # Errors
-    /// The problem with every noted field.
+    /// One error that lists all invalid fields, if any were recorded.
     pub fn finish(self) -> Result<(), Error> {
         if self.errors.is_empty() {
             Ok(())
@@ -98,10 +96,10 @@ impl Issues {
         }
     }
 
-    /// What a converter made, which is there when nothing was noted.
+    /// Ends the validation and unwraps `made`, the converter's result. It must be `Some` if no error was recorded.
     ///
     /// # Errors
-    /// As [`Issues::finish`].
+    /// As [`ValidationErrors::finish`].
     pub fn finish_with<T>(self, made: Option<T>) -> Result<T, Error> {
         self.finish()?;
         made.ok_or_else(|| {
@@ -112,7 +110,7 @@ impl Issues {
         })
     }
 
-    /// `value`, noted when outside `bound`.
+    /// Clamps `value` to `bound`, and records an error if it was out of range.
     pub fn number(&mut self, at: &At<'_>, value: u64, bound: &Bound) -> u64 {
         if value < bound.min || value > bound.max {
             self.add(at, "out_of_range", range_text(value, bound));
@@ -120,12 +118,12 @@ impl Issues {
         value.clamp(bound.min, bound.max)
     }
 
-    /// `value` as a `u32`, noted when outside `bound`.
+    /// Clamps a `u32` to `bound`, and records an error if it was out of range.
     pub fn count(&mut self, at: &At<'_>, value: u32, bound: &Bound) -> u32 {
         u32::try_from(self.number(at, u64::from(value), bound)).unwrap_or(u32::MAX)
     }
 
-    /// A duration, noted when outside `bound` (in milliseconds).
+    /// Clamps a duration to `bound` (in milliseconds), and records an error if it was out of range.
     pub fn span(&mut self, at: &At<'_>, value: Span, bound: &Bound) -> Millis {
         let ms = value.0.0;
         if ms < bound.min || ms > bound.max {
@@ -136,7 +134,7 @@ impl Issues {
         Millis(ms.clamp(bound.min, bound.max))
     }
 
-    /// A length in bytes or items, noted when outside `bound`.
+    /// Records an error if `length`, in bytes or items, is outside `bound`.
     pub fn length(&mut self, at: &At<'_>, length: usize, bound: &Bound) {
         let length = width::to_u64(length);
         if length > bound.max {

@@ -1,8 +1,8 @@
 //! Validates requests, and converts between their JSON and the model. It needs no running server.
 //!
 //! The API, the importers and the CLI share it, so all reject the same input with the same errors. [`body`] parses JSON
-//! strictly, [`convert`] checks and converts each object, [`issues`] collects the invalid fields, and [`problem`] defines
-//! the error responses.
+//! strictly, [`convert`] checks and converts each object, [`field_errors`] collects the invalid fields, and [`problem`]
+//! defines the error responses.
 
 #![cfg_attr(
     test,

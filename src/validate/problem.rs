@@ -1,7 +1,7 @@
-//! Problem answers: the closed list of codes, and how an error of any part becomes one.
+//! Defines the API's error codes, and converts internal errors into "problem details" responses.
 //!
-//! Callers: every handler and action. Invariant: an answer with status 400 or above carries a code of [`Code::ALL`]; the
-//! list is served in the OpenAPI document and on the docs page.
+//! Invariant: every response with status 400 or above has a code from [`Code::ALL`]. The OpenAPI document and the docs
+//! page publish this list.
 
 pub mod plans;
 mod refusals;
@@ -147,39 +147,36 @@ codes! {
     Internal: "internal", 500, false, "Internal server error.";
 }
 
-/// An error on its way to an answer.
+/// An API error, which becomes an error response.
 #[derive(Clone, Debug)]
 pub struct Error {
-    /// What is wrong.
     pub code: Code,
-    /// With this request.
+    /// A description of the error that is specific to this request.
     pub detail: String,
     pub errors: Vec<FieldError>,
-    /// When to try again.
+    /// How long the client should wait before it retries.
     pub retry_after: Option<Millis>,
-    /// Revision of the object now.
     pub current_revision: Option<Revision>,
-    /// The execution in the way.
+    /// Id of the execution that blocks the request.
     pub blocker: Option<String>,
-    /// The limit that was met.
+    /// The limit that was reached.
     pub limit: Option<LimitMet>,
-    /// Methods that the resource knows, for `method_not_allowed`.
+    /// The HTTP methods that the resource supports, for `method_not_allowed`.
     pub allow: Option<String>,
 }
 
-/// A limit that was met.
+/// Describes a limit that a request has reached.
 #[derive(Clone, Debug)]
 pub struct LimitMet {
     pub name: String,
     pub limit: u64,
-    /// What is in use, or what was sent.
+    /// The current usage, or the size of the request.
     pub current: u64,
-    /// What it belongs to.
+    /// The kind of object that the limit applies to, such as `tenant` or `queue`.
     pub scope: &'static str,
 }
 
 impl Error {
-    /// With a detail for this request.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
             code,
@@ -193,7 +190,7 @@ impl Error {
         }
     }
 
-    /// Wrong fields.
+    /// Creates an error that lists invalid fields.
     #[must_use]
     pub fn fields(errors: Vec<FieldError>) -> Self {
         let only_unsupported = errors.iter().all(|e| e.code == "not_supported");
@@ -216,7 +213,8 @@ impl Error {
         }
     }
 
-    /// One wrong query parameter, header or path part; `pointer` such as `query:count`.
+    /// Creates an error for an invalid query parameter, header or path segment. An example of `pointer` is
+    /// `query:count`.
     pub fn parameter(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         let error = FieldError {
             pointer: pointer.into(),
@@ -230,14 +228,15 @@ impl Error {
         }
     }
 
-    /// With an instant to try again.
+    /// Sets how long the client should wait before it retries.
     #[must_use]
     pub fn after(mut self, wait: Millis) -> Self {
         self.retry_after = Some(wait);
         self
     }
 
-    /// Seconds for `Retry-After`: at least one, for 429, 503 and whatever else may be tried again.
+    /// Returns the seconds for the `Retry-After` header, at least one. The header is sent with status 429 or 503, and
+    /// with any error that has a retry delay.
     #[must_use]
     pub fn retry_after_secs(&self) -> Option<u64> {
         match (self.retry_after, self.code.status()) {
@@ -247,7 +246,7 @@ impl Error {
         }
     }
 
-    /// The body of the answer.
+    /// Builds the response body.
     #[must_use]
     pub fn to_wire(&self, request_id: &str) -> wire::Problem {
         wire::Problem {
@@ -270,7 +269,7 @@ impl Error {
 }
 
 impl From<Fault> for Error {
-    /// Logged here, once; the caller is told nothing of the inside.
+    /// Logs the fault. The client gets no internal details.
     fn from(fault: Fault) -> Self {
         tracing::error!(%fault, "a request failed with an internal error");
         Self::new(
@@ -332,7 +331,7 @@ impl From<MembershipError> for Error {
     }
 }
 
-/// An answer that does not serialise.
+/// Creates the error for a response that cannot be serialised.
 pub fn unwritable(error: &serde_json::Error) -> Error {
     let detail = format!("the response cannot be serialised: {error}");
     Error::new(Code::Internal, detail)

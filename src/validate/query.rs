@@ -5,7 +5,7 @@ use crate::problem::Error;
 /// Splits and decodes a query string.
 ///
 /// # Errors
-/// `invalid_parameter` for text that is no percent-encoded UTF-8.
+/// `invalid_parameter` if the text is not percent-encoded UTF-8.
 pub fn parse_query(text: &str) -> Result<Vec<(String, String)>, Error> {
     let mut out = Vec::new();
     for part in text.split('&').filter(|p| !p.is_empty()) {
@@ -20,7 +20,7 @@ pub fn parse_query(text: &str) -> Result<Vec<(String, String)>, Error> {
     Ok(out)
 }
 
-/// Decodes `%41` and the like. `None` for a broken escape or bytes that are no UTF-8.
+/// Decodes escapes such as `%41`. Returns `None` for an invalid escape or invalid UTF-8.
 #[must_use]
 pub fn percent_decode(text: &str) -> Option<String> {
     if !text.contains('%') {

@@ -1,10 +1,12 @@
-//! A deserializer that knows where it is and lets nothing pass unread.
+//! Wraps a deserializer to parse requests strictly, and to report the path of each error.
 //!
-//! Purpose: the types of `wire` are lenient, for clients; around them this refuses fields that do not exist, refuses
-//! arrays where objects belong (serde would read them as the fields in order), stops at the bound of a list, and says where
-//! something is wrong.
-//! Callers: `api::body`. Invariants: the first error recorded is the innermost; raw JSON values pass through untouched; no
-//! more of a list is in memory than its bound allows, because a body of a few megabytes may hold a million items.
+//! The `wire` types are lenient, because clients use them too. This wrapper rejects unknown fields, lists that exceed
+//! their limit, and arrays in place of objects (which serde would read as the fields in order).
+//!
+//! Invariants:
+//! 1. The first recorded error is the innermost one.
+//! 2. Raw JSON values pass through unchanged.
+//! 3. Parsing stops at a list's limit, because a body of a few megabytes may contain a million items.
 
 mod key;
 
@@ -23,10 +25,10 @@ use crate::strict::key::{KeyText, Text};
 use punctual_wire::FieldError;
 use punctual_wire::limits::{self, Bound};
 
-/// Most unknown fields that are noted.
+/// Maximum number of unknown fields that are reported.
 const UNKNOWN_MAX: usize = 20;
 
-/// What was found on the way.
+/// The errors that were found during deserialization.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     unknown: RefCell<Vec<FieldError>>,
@@ -35,12 +37,12 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Fields that do not exist.
+    /// Returns one error for each unknown field.
     pub(crate) fn into_unknown(self) -> Vec<FieldError> {
         self.unknown.into_inner()
     }
 
-    /// The list at which reading stopped.
+    /// Returns the error for the list that exceeded its limit, if any.
     pub(crate) fn too_long(&self) -> Option<FieldError> {
         self.too_long.borrow().clone()
     }
@@ -60,7 +62,7 @@ impl Notes {
         error
     }
 
-    /// Where the error happened.
+    /// Returns the JSON pointer of the value that could not be parsed.
     pub(crate) fn failed_at(&self) -> String {
         self.failed_at.borrow().clone().unwrap_or_default()
     }
@@ -96,16 +98,16 @@ impl Notes {
     }
 }
 
-/// Where the reader is. Borrowed down the calls; text is made only for a note.
+/// The path of the value being parsed. Each level borrows its parent, so a string is built only for an error.
 #[derive(Clone, Copy)]
 enum Place<'p> {
     Root,
     Member {
         parent: &'p Place<'p>,
         name: &'p str,
-        /// Fields of the object, when it is one with fixed fields.
+        /// The field names of the enclosing struct. Empty for a map.
         known: &'static [&'static str],
-        /// Its type then.
+        /// The type name of the enclosing struct. Empty for a map.
         owner: &'static str,
     },
     Element {
@@ -123,7 +125,7 @@ impl Place<'_> {
         }
     }
 
-    /// Most items of a list that stands here.
+    /// Returns the limit on the number of items of a list or map at this path.
     fn bound(&self) -> &'static Bound {
         match self {
             Self::Member { name, owner, .. } => most_items(owner, name),
@@ -139,7 +141,7 @@ pub(crate) struct Strict<'p, D> {
 }
 
 impl<'p, D> Strict<'p, D> {
-    /// Around `inner`, at the root.
+    /// Wraps `inner`, starting at the root of the document.
     pub(crate) const fn new(inner: D, notes: &'p Notes) -> Self {
         Self {
             inner,
@@ -149,7 +151,7 @@ impl<'p, D> Strict<'p, D> {
     }
 }
 
-/// A visitor that wraps what it is given.
+/// A visitor that applies the strict checks to nested values.
 struct Wrap<'p, V> {
     inner: V,
     place: Place<'p>,
@@ -189,7 +191,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Strict<'_, D> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        // serde_json's raw values: their text is taken as it is.
+        // Pass serde_json's raw values through unchanged.
         if name.starts_with("$serde_json::private") {
             return self.inner.deserialize_newtype_struct(name, visitor);
         }
@@ -286,7 +288,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Wrap<'_, V> {
             place: &self.place,
             known: self.known,
             owner: self.owner,
-            // The members of a struct are bounded by their names: no need to search the table.
+            // A struct has a fixed set of fields, so there is no need to look up its limit.
             bound: match self.known.is_empty() {
                 false => &limits::BATCH_ITEMS,
                 true => self.place.bound(),
@@ -344,8 +346,8 @@ struct Members<'p, 'de, A> {
     known: &'static [&'static str],
     owner: &'static str,
     bound: &'static Bound,
-    /// Names so far, where they are not fixed: a map would keep the last of two values and drop the other. (Fields of a
-    /// struct are looked after by what serde derives.)
+    /// The keys of a map so far, to detect duplicates, of which a map would silently keep the last. For structs,
+    /// serde's derived code detects duplicates.
     seen: BTreeSet<String>,
     name: Text<'de>,
     notes: &'p Notes,
@@ -423,12 +425,12 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, T> {
     }
 }
 
-/// The bound on the number of items of a list or map in a request, by type and field.
+/// Returns the limit on the number of items of a list or map in a request, by type and field.
 pub(crate) fn most_items(schema: &str, field: &str) -> &'static Bound {
     let is_it = |(of, name, _): &&(&str, &str, &Bound)| *of == schema && *name == field;
     match field {
         "labels" | "requires" => &limits::LABELS,
-        // Its row in the table is that of the values.
+        // The entry for `weights` in `limits::FIELDS` limits the values, not their number.
         "weights" => &limits::WEIGHTS,
         _ => limits::FIELDS
             .iter()

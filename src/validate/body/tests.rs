@@ -1,4 +1,4 @@
-//! What bodies may say, and what a patch makes of them.
+//! Tests strict body parsing, merge patches and canonical JSON.
 
 use proptest::prelude::*;
 
@@ -57,7 +57,7 @@ fn wrong_types_unknown_fields_and_bad_durations_name_their_place() {
 
 #[test]
 fn reading_stops_at_the_bound_of_a_list() {
-    // What stands behind the bound is not even looked at: it is no JSON.
+    // The text after the limit is invalid JSON, which proves that parsing stops at the limit.
     let items = "{\"kind\":\"a\"},".repeat(1_001);
     let labels = (0..33).map(|i| format!("\"l{i}\":\"\","));
     let labels: String = labels.collect();

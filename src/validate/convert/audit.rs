@@ -1,4 +1,4 @@
-//! Audit records, their chain and events of the change feed, towards answers.
+//! Converts audit records, audit chain links and change feed events for responses.
 
 use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_model::history::AuditRecord;
@@ -6,7 +6,7 @@ use punctual_state::audit::{Checked, hex};
 use punctual_state::reader::lists::Audited;
 use punctual_wire::{self as wire, v1};
 
-/// Kinds of objects that records are about: the first half of an action.
+/// The object types in audit records: the part of an action before the dot.
 pub const OBJECTS: &[&str] = &[
     "schedule",
     "calendar",
@@ -34,12 +34,12 @@ pub const OBJECTS: &[&str] = &[
     "worker",
 ];
 
-/// What a record is about.
+/// The object that an audit record refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts<'a> {
     /// Kind of the object.
     pub object: &'a str,
-    /// Its owner, or the tenant itself.
+    /// The tenant that owns the object or, if the object is a tenant, that tenant.
     pub tenant: Option<&'a str>,
     pub id: &'a str,
 }
@@ -52,7 +52,7 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     }
 }
 
-/// Reads action and target of a record. The target of what belongs to a tenant is `tenant/name`.
+/// Parses an audit record's action and target. An object that belongs to a tenant has the target `tenant/name`.
 #[must_use]
 pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
     let (target, _) = split_target(record);
@@ -96,7 +96,7 @@ pub fn audit_out(audited: &Audited, sees_payloads: bool) -> v1::AuditRecord {
 #[must_use]
 pub fn link_out(checked: Checked) -> wire::AuditLink {
     let record = |record: AuditRecord| wire::LinkedRecord {
-        // Log time, as it was hashed.
+        // Keep log time rather than calendar time, because the hash covers this value.
         at: wire::Instant(record.at),
         actor: record.actor.as_str().to_owned(),
         action: record.action,

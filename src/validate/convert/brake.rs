@@ -1,4 +1,4 @@
-//! Brakes, in both directions.
+//! Converts circuit breakers between JSON and the model.
 
 use crate::convert::notify::{self, Teller};
 use crate::convert::policy;
@@ -6,7 +6,7 @@ use crate::issues::{At, Issues};
 use punctual_model::brake::{Brake, BrakeScope, BrakeSpec};
 use punctual_wire::{self as wire, BrakeMode, limits};
 
-/// Towards the model; `None`: it is off.
+/// Validates a circuit breaker and converts it to the model; `None` if its mode is `off`.
 pub fn spec(issues: &mut Issues, scope: &BrakeScope, wire: wire::Brake) -> Option<BrakeSpec> {
     let (root, base) = (At::Root, BrakeSpec::default());
     let place = root.key("notify");
@@ -44,7 +44,8 @@ pub fn spec(issues: &mut Issues, scope: &BrakeScope, wire: wire::Brake) -> Optio
     (wire.mode != Some(BrakeMode::Off)).then_some(spec)
 }
 
-/// What a person defined. `is_basic`: without the call that its notices make, which may hold a secret.
+/// Converts a circuit breaker's settings for a response. `is_basic` omits the notifications' HTTP request, which may
+/// contain a secret.
 #[must_use]
 pub fn spec_out(spec: &BrakeSpec, is_basic: bool) -> wire::Brake {
     wire::Brake {
@@ -64,7 +65,7 @@ pub fn spec_out(spec: &BrakeSpec, is_basic: bool) -> wire::Brake {
     }
 }
 
-/// Towards answers; without a row it is off.
+/// Converts a circuit breaker and its status for a response. Without a stored row, its mode is `off`.
 #[must_use]
 pub fn brake_out(scope: &BrakeScope, row: Option<&Brake>, is_basic: bool) -> wire::Brake {
     let status = Some(wire::BrakeStatus {

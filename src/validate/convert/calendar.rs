@@ -56,7 +56,7 @@ pub fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error
     issues.finish_with(Some(spec))
 }
 
-/// What a person defined.
+/// Converts a calendar's definition for a response.
 pub fn spec_out(spec: &CalendarSpec) -> wire::Calendar {
     let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
     wire::Calendar {

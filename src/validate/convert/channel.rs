@@ -1,6 +1,6 @@
-//! Checks channel definitions, and gives each its stored form.
+//! Validates channel definitions and converts them to their stored form. It also parses mail server URLs and templates
+//! for delivery.
 //!
-//! Callers: `handlers::channels`, `control::channels`; the node reads mail servers and templates with it.
 //! Invariant: an error never quotes a URL, key or password.
 
 use hyper::Uri;
@@ -38,15 +38,17 @@ pub enum Encryption {
 /// The `url` of an email channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailServer {
-    /// In lower case; an IPv6 address has its brackets.
+    /// The host name in lower case; an IPv6 address keeps its brackets.
     pub host: String,
     pub port: u16,
     pub encryption: Encryption,
 }
 
 impl MailServer {
+    /// Parses the URL of a mail server.
+    ///
     /// # Errors
-    /// What is wrong, without the URL.
+    /// A message that says what is wrong, without quoting the URL.
     pub fn parse(url: &str) -> Result<Self, &'static str> {
         const FORM: &str = "must be smtps://HOST (TLS), smtp://HOST (STARTTLS) or smtp+insecure://HOST, with an optional port";
         let uri: Uri = url.parse().map_err(|_| FORM)?;
@@ -81,7 +83,7 @@ pub fn whole_secret(text: &str) -> Option<&str> {
     (!name.is_empty() && name.chars().all(is_allowed)).then_some(name)
 }
 
-/// The first `{{name}}` in `text`: what is before it, the name, and what is after it.
+/// Splits `text` at the first `{{name}}` into the text before it, the name, and the text after it.
 #[must_use]
 pub fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     text.match_indices('{').find_map(|(start, _)| {
@@ -127,7 +129,8 @@ pub fn definition(mut body: wire::Channel, id: &ChannelId) -> Result<String, Err
     Ok(sorted.to_string())
 }
 
-/// A stored definition. Without `sees_secrets`, it lacks the fields that can hold credentials.
+/// Converts a stored definition for a response. Without `sees_secrets`, the fields that can hold credentials are
+/// omitted.
 #[must_use]
 pub fn shown(definition: &str, sees_secrets: bool) -> wire::Channel {
     let mut channel: wire::Channel = serde_json::from_str(definition).unwrap_or_default();
@@ -179,7 +182,7 @@ fn check_request(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
         .as_deref()
         .filter(|url| whole_secret(url).is_none());
     let call = HttpCall {
-        // A URL that is absent or secret has nothing to check, so a valid one stands in for it.
+        // An absent or secret URL cannot be checked, so use a valid placeholder.
         url: Some(url.unwrap_or("https://secret.invalid/").to_owned()),
         headers: body.headers.clone(),
         ..HttpCall::default()

@@ -1,4 +1,4 @@
-//! Executions, in both directions.
+//! Converts executions between JSON and the model.
 
 use crate::convert::filters::group_name;
 use crate::convert::queue::preference_out;
@@ -15,8 +15,8 @@ use punctual_model::lease::Lease;
 use punctual_state::reader::Found;
 use punctual_wire::{self as wire, Json, limits, v1};
 
-/// Towards the command. `None` when something was noted. `now` is the cluster's clock, `fingerprint` that of the body as
-/// it was sent.
+/// Validates a submission and converts it to a command; `None` if there are validation errors. `now` is the cluster's
+/// time, and `fingerprint` is the hash of the body as sent.
 pub fn submission(
     issues: &mut Issues,
     at: &At<'_>,
@@ -147,22 +147,21 @@ fn due_at(
     due_at.0.logged()
 }
 
-/// What an answer needs beside the rows.
+/// The data that an execution response needs besides the stored rows.
 pub struct Shown<'a> {
-    /// Name of the tenant.
     pub tenant: &'a TenantId,
     /// Name of the queue.
     pub queue: String,
-    /// The payload; `None`: leave it out.
+    /// The payload; `None` omits it from the response.
     pub payload: Option<Vec<u8>>,
     /// When the live lease ends unless renewed.
     pub lease_ends_at: Option<Timestamp>,
-    /// What it waits for.
+    /// Why the execution is waiting.
     pub waiting_for: Option<String>,
 }
 
-/// An execution without what happened to it since the entry at `index` made it, so that a repeat gets the first answer although no
-/// answer is stored. A due time or queue that was changed since stays changed.
+/// Resets an execution to its state when the log entry at `index` created it. A repeated request then gets the original
+/// response, although responses are not stored. Later changes of the due time or queue are not undone.
 #[must_use]
 pub fn as_created(found: Found, index: u64) -> Found {
     let is_new = |row: &Execution| row.state_since == row.created_at && row.attempts.is_empty();
@@ -323,7 +322,7 @@ fn under_way(lease: &Lease, ends_at: Option<Timestamp>) -> wire::Attempt {
     }
 }
 
-/// What a cancel did, with the state now; `state` is what a read after it found.
+/// Builds the response to a cancellation. `state` is the execution's state as read after the command.
 #[must_use]
 pub fn cancelled_out(
     id: &ExecutionId,

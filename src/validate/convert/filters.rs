@@ -3,7 +3,7 @@
 use punctual_base::time::Timestamp;
 use punctual_model::execution::ExecutionState;
 
-/// Reads a wish for a label: Filter by `name=value`, or by `name`.
+/// Parses a label filter: `name=value`, or `name` for any value.
 pub fn label_of(text: &str) -> (String, Option<String>) {
     match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
@@ -11,7 +11,7 @@ pub fn label_of(text: &str) -> (String, Option<String>) {
     }
 }
 
-/// What is wrong with a range that begins after its end. It would find nothing, which looks like an answer.
+/// Returns an error message if the range starts after it ends. Otherwise such a range would silently match nothing.
 pub fn reversed(from: Option<Timestamp>, to: Option<Timestamp>) -> Option<String> {
     let (from, to) = from.zip(to).filter(|(from, to)| from > to)?;
     Some(format!(
@@ -29,16 +29,16 @@ pub fn state_filter(word: &str) -> Option<ExecutionState> {
     }
 }
 
-/// A group's name in answers.
+/// Formats a dead letter group's id for responses.
 #[must_use]
 pub fn group_name(group: u64) -> String {
     format!("{group:016x}")
 }
 
-/// Reads the name of a group.
+/// Parses a dead letter group's id.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that says why the text is invalid.
 pub fn group_of(text: &str) -> Result<u64, String> {
     let number = u64::from_str_radix(text, 16).ok();
     number

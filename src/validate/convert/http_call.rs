@@ -1,8 +1,8 @@
-//! HTTP calls: what people write as `http`, and the kind, payload and label that are stored for it.
+//! Converts between a job's `http` field and the kind, payload and label that are stored for an HTTP job.
 //!
-//! Callers: `convert::schedule`, for schedules and submissions, and the actions that show a schedule. Invariants:
-//! 1. An HTTP job is an execution that only HTTP workers get. Other work may have the same kind ([`is_long_form`]).
-//! 2. [`shown`] gives back what [`expand`] was given.
+//! Invariants:
+//! 1. Only HTTP workers receive HTTP jobs. Other jobs may have the same kind ([`is_long_form`]).
+//! 2. [`request_out`] returns the request that [`expand`] was given.
 
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Method, Uri};
@@ -15,7 +15,8 @@ use punctual_model::schedule::JobTemplate;
 use punctual_wire::http_call::{KIND, LABEL, is_own_header};
 use punctual_wire::{HttpCall, HttpPayload, Json, View, limits};
 
-/// Puts kind, payload and label into the place of `http`. Whoever writes them instead gets the same checks.
+/// Replaces `http` with the equivalent kind, payload and required label. A request that sets those directly gets the
+/// same validation.
 pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
     let payload_at = at.key("payload");
     let call = match wire.http.take() {
@@ -63,8 +64,8 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
     requires.insert(name.to_owned(), value.to_owned());
 }
 
-/// Whether kind and payload spell out an HTTP job: it requires the label, or its payload [`is_request`].
-/// Anything else of that kind is the application's own work.
+/// Whether the kind and payload describe an HTTP job without using `http`: the job requires the HTTP label, or its
+/// payload passes [`is_request`]. Other jobs of that kind belong to the application.
 fn is_long_form(wire: &TemplateWire<'_>) -> bool {
     wire.kind == Some(KIND)
         && wire.view != Some(View::Basic)
@@ -87,7 +88,7 @@ pub fn is_request(payload: &Json) -> bool {
             .is_ok_and(|only| is_object(&only.http))
 }
 
-/// The call of a template that is one, for answers.
+/// The template's HTTP request, for responses; `None` if it is not an HTTP job.
 #[must_use]
 pub fn shown(template: &JobTemplate) -> Option<HttpCall> {
     let is_call = template.is_http_job();
@@ -98,7 +99,7 @@ pub fn shown(template: &JobTemplate) -> Option<HttpCall> {
         .map(|payload| payload.http)
 }
 
-/// Notes what no worker could call. (Where a call may go is judged by the worker.)
+/// Validates an HTTP job's request. The worker checks later whether the destination is allowed.
 pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
     check_url(issues, &at.key("url"), call.url.as_deref());
     let method = call.method.as_deref().unwrap_or("GET");
@@ -143,7 +144,7 @@ pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
     }
 }
 
-/// Errors do not repeat the address: it may hold a password.
+/// Validates an HTTP job's URL. Errors never quote the URL, because it may contain a password.
 fn check_url(issues: &mut Issues, at: &At<'_>, url: Option<&str>) {
     let Some(url) = url else {
         return issues.add(at, "required", "is required: the URL to request");

@@ -1,16 +1,18 @@
-//! Free JSON on its way into the store: payloads, results, progress, details of errors.
+//! Validates free-form JSON before it is stored: payloads, results, progress and error details.
 //!
-//! Purpose: their text is kept as it was sent, and read by others in one answer with the work of their neighbours. So what
-//! common JSON readers refuse must not get in: one value would spoil the whole answer. Callers: `validate::convert`, actions.
-//! Invariant: what passes here is read by a reader with 128 levels, numbers of 64 bits and well-formed Unicode. What was stored
-//! before there was this check is still answered.
+//! The text is stored as sent, and later returned in responses together with other jobs. So JSON that common parsers
+//! reject must be kept out: one such value would break the whole response.
+//!
+//! Invariant: accepted values can be read by a parser that allows 128 levels of nesting, 64-bit numbers and only
+//! well-formed Unicode. Values stored by releases without this check are still returned.
 
 use crate::issues::{At, Issues};
 use punctual_base::width;
 use punctual_wire::Json;
 use punctual_wire::limits::{self, Bound};
 
-/// JSON text to be stored; `null` is stored as nothing. Too long is noted as `too_large`.
+/// Validates JSON and returns the text to store, which is empty for `null`. Text over the limit is reported as
+/// `too_large`.
 pub fn stored_json(issues: &mut Issues, at: &At<'_>, json: &Json, bound: &Bound) -> Vec<u8> {
     if json.is_null() {
         return Vec::new();
@@ -33,13 +35,13 @@ pub fn stored_json(issues: &mut Issues, at: &At<'_>, json: &Json, bound: &Bound)
     text.as_bytes().to_vec()
 }
 
-/// Whether common readers take `json`.
+/// Whether common JSON parsers accept `json`.
 #[must_use]
 pub fn is_readable(json: &Json) -> bool {
     check(json.text()).is_ok()
 }
 
-/// What common readers refuse.
+/// A reason why common JSON parsers would reject a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Depth,
@@ -69,7 +71,7 @@ impl Obstacle {
     }
 }
 
-/// Looks through `text`, which is one JSON value, once.
+/// Checks the nesting depth, numbers and escapes of the JSON value `text`, in one pass.
 fn check(text: &str) -> Result<(), Obstacle> {
     let bytes = text.as_bytes();
     let has_escapes = bytes.contains(&b'\\');
@@ -104,9 +106,9 @@ fn check(text: &str) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Place of the closing quote of a string whose text begins at `at`.
+/// The index of the closing quote of the string whose content starts at `at`.
 fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Obstacle> {
-    // Whether the escape before was the first half of a pair.
+    // Whether the previous escape was the first half of a surrogate pair.
     let mut is_half = false;
     loop {
         let unit = match (bytes.get(at), bytes.get(at + 1)) {

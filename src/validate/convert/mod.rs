@@ -1,9 +1,9 @@
-//! Between the types of `wire` and those of `model` and `command`.
+//! Converts between the JSON types of `wire` and the stored types and commands of `model`. Requests are validated, with
+//! a JSON pointer for each invalid field. Responses show concrete values for all defaults.
 //!
-//! Purpose: validation with the place of every wrong field (towards the model), and concrete values for every default
-//! (towards answers). Callers: `api::actions`, handlers. Invariants:
-//! 1. Bounds come from `wire::limits` only.
-//! 2. What goes out reads back: a `PUT` of what a `GET` answered is the same definition.
+//! Invariants:
+//! 1. All limits come from `wire::limits`.
+//! 2. Responses round-trip: a `PUT` of the result of a `GET` stores the same definition.
 
 pub mod audit;
 pub mod batch;
@@ -31,7 +31,7 @@ use punctual_model::policy::PauseInfo;
 use punctual_wire as wire;
 use punctual_wire::limits;
 
-/// A name; an invalid one is noted.
+/// Parses a name with `make`, and adds an error to `issues` if it is invalid.
 fn name<T>(
     issues: &mut Issues,
     at: &At<'_>,
@@ -47,22 +47,22 @@ fn name<T>(
     }
 }
 
-/// A tenant's name.
+/// Validates a tenant name.
 pub fn tenant(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<TenantId> {
     name(issues, at, text, TenantId::new)
 }
 
-/// A queue's name.
+/// Validates a queue name.
 pub fn queue_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<QueueId> {
     name(issues, at, text, QueueId::new)
 }
 
-/// A schedule's name.
+/// Validates a schedule name.
 pub fn schedule_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ScheduleId> {
     name(issues, at, text, ScheduleId::new)
 }
 
-/// An execution's name.
+/// Validates an execution id.
 pub fn execution_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ExecutionId> {
     name(issues, at, text, ExecutionId::new)
 }
@@ -71,13 +71,13 @@ pub fn kind(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<Kind> {
     name(issues, at, text, Kind::new)
 }
 
-/// A worker's name.
+/// Validates a worker id.
 pub fn worker(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<WorkerId> {
     fits_address(issues, at, text);
     name(issues, at, text, WorkerId::new)
 }
 
-/// Notes a name that has calls of its own but cannot stand in their address.
+/// Rejects `.` and `..`, which cannot be used as a segment of a URL path.
 fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
     if matches!(text, "." | "..") {
         let detail = format!(
@@ -87,7 +87,7 @@ fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
     }
 }
 
-/// A value given twice, in path and body, must be the same.
+/// Checks that a value given in both the URL path and the body is the same in both.
 pub fn same_as_path(issues: &mut Issues, at: &At<'_>, body: Option<&str>, path: &str) {
     if let Some(body) = body.filter(|b| *b != path) {
         let detail = format!("is {body:?}, but the path says {path:?}");
@@ -95,13 +95,13 @@ pub fn same_as_path(issues: &mut Issues, at: &At<'_>, body: Option<&str>, path: 
     }
 }
 
-/// A concurrency key. Its limits are set at an address that ends with it.
+/// Validates a concurrency key. It must be usable in a URL path, because the endpoint for its limits ends with the key.
 pub fn concurrency_key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
     fits_address(issues, at, text);
     key(issues, at, text)
 }
 
-/// A key of the caller's own: not empty, no control characters, bounded.
+/// Validates a client-chosen key: it must not be empty or too long, or contain control characters.
 pub fn key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
     issues.length(at, text.len(), &limits::KEY_BYTES);
     if let Some(bad) = text.chars().find(|c| c.is_control()) {
@@ -110,7 +110,7 @@ pub fn key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
     text.to_owned()
 }
 
-/// Labels or requirements.
+/// Validates a map of labels or required worker labels.
 pub fn labels(
     issues: &mut Issues,
     at: &At<'_>,
@@ -144,7 +144,7 @@ fn printable(issues: &mut Issues, at: &At<'_>, text: &str) {
     }
 }
 
-/// A pause, as answered.
+/// Converts a pause for a response.
 #[must_use]
 pub fn paused(pause: &PauseInfo) -> wire::Paused {
     wire::Paused {

@@ -1,8 +1,6 @@
-//! Notices, in both directions.
+//! Converts notification settings between JSON and the model.
 //!
-//! Callers: `convert::schedule`, for schedules and submissions; `convert::brake`.
-//! Invariant: [`shown`] gives back what [`asked`] was given, with
-//! concrete defaults.
+//! Invariant: [`notify_out`] returns the settings that [`notify_spec`] was given, with the defaults filled in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +14,7 @@ use punctual_model::notice::{NoticeEvent, Notify, is_problem};
 use punctual_wire::http_call::{KIND, LABEL};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Json, Span, limits};
 
-/// The events that have a duration, with the start of their word.
+/// The events that take a duration, each with its text prefix and the limit on the duration.
 const TIMED: [(NoticeEvent, &str, &limits::Bound); 2] = [
     (
         NoticeEvent::NotSucceeded,
@@ -30,7 +28,7 @@ const TIMED: [(NoticeEvent, &str, &limits::Bound); 2] = [
     ),
 ];
 
-/// An event as it is written, with `duration` if it has one.
+/// Formats an event for the API, with `duration` if the event takes one.
 fn word(event: NoticeEvent, duration: Option<Millis>) -> String {
     match TIMED.iter().find(|timed| timed.0 == event).zip(duration) {
         Some(((_, start, _), span)) => format!("{start}{}", duration::format(span)),
@@ -38,14 +36,14 @@ fn word(event: NoticeEvent, duration: Option<Millis>) -> String {
     }
 }
 
-/// Whose notices they are.
+/// The type of object that notification settings belong to. It determines which events are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Teller {
-    /// Tells of its end.
+    /// A directly submitted execution, which reports on its own run.
     Submission,
-    /// Tells of the ends of its executions, and of itself.
+    /// A schedule, which reports on its executions and on its own state.
     Schedule,
-    /// Tells of itself.
+    /// A circuit breaker, which reports when it engages or is released.
     Brake,
     /// A tenant or queue, which reports on all its jobs.
     Group,
@@ -67,7 +65,7 @@ impl Teller {
         }
     }
 
-    /// All that it tells, for messages.
+    /// The list of allowed events, for error messages.
     fn words(self) -> String {
         let told = NoticeEvent::ALL.iter().filter(|event| self.tells(**event));
         let words = told.map(|event| word(*event, Some(Millis::hours(2))));
@@ -75,7 +73,8 @@ impl Teller {
     }
 }
 
-/// Towards the model. `None`: no notices, or something was noted.
+/// Validates notification settings and converts them to the model. Returns `None` if they are empty, or if an error
+/// prevents the conversion.
 pub fn asked(
     issues: &mut Issues,
     at: &At<'_>,
@@ -144,7 +143,7 @@ pub fn asked(
     Some(notify)
 }
 
-/// The settings of a tenant or queue, which can notify only channels. `None`: no settings, or something was noted.
+/// Like [`notify_spec`], for a tenant or queue, which can notify only channels.
 pub fn shared(issues: &mut Issues, at: &At<'_>, wire: wire::Notify) -> Option<Notify> {
     for (field, is_set) in [("kind", wire.kind.is_some()), ("http", wire.http.is_some())] {
         if is_set {
@@ -166,7 +165,7 @@ fn channels(issues: &mut Issues, at: &At<'_>, wire: &wire::Notify) -> BTreeSet<C
     ids.collect()
 }
 
-/// Each event with its duration, if it has one.
+/// Parses the list of events, each with its duration if it takes one.
 fn events(
     issues: &mut Issues,
     at: &At<'_>,
@@ -230,11 +229,11 @@ fn handler(issues: &mut Issues, at: &At<'_>, given: Option<&str>, is_call: bool)
     }
 }
 
-/// The payload of a call, in front of its body and behind it.
+/// Splits an HTTP job's payload into the JSON text before and after its request body.
 fn around(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
     let http = HttpCall { body: None, ..call };
     let payload = Json::from_value(&HttpPayload { http }).ok()?;
-    // `{"http":{…}}`, where `url` at least is always there.
+    // The payload is `{"http":{…}}`. It always contains `url`, so a comma can follow.
     let open = payload.text().strip_suffix("}}")?;
     Some((format!("{open},\"body\":").into_bytes(), b"}}".to_vec()))
 }

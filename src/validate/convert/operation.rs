@@ -1,4 +1,4 @@
-//! Operations, in both directions.
+//! Converts bulk operations between JSON and the model.
 
 use crate::convert::filters::{group_name, group_of, label_of, reversed};
 use crate::convert::{paused, policy, queue_name, schedule_name};
@@ -13,29 +13,29 @@ use punctual_model::operation::{
 };
 use punctual_wire::{self as wire, limits, v1};
 
-/// Reads an operation's name.
+/// Parses an operation's id.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that says why the text is invalid.
 pub fn operation_of(text: &str) -> Result<OperationId, String> {
     let id = text.parse::<Revision>().map(OperationId);
     id.map_err(|_| format!("{text:?} is not the name of an operation, such as 8123.0"))
 }
 
-/// How carefully an operation goes on, as requests say it.
+/// The rate and safety limits in a request for a bulk operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Care {
-    /// Things in a second.
+    /// Items processed per second.
     pub rate: Option<u32>,
-    /// Time until it has that rate.
+    /// Time to ramp up to `rate`.
     pub ramp: Option<wire::Span>,
-    /// Executions made first.
+    /// Number of trial executions to run first.
     pub canary: Option<u32>,
-    /// Share of failures, in percent.
+    /// Failure percentage above which the operation pauses itself.
     pub max_failed: Option<u32>,
 }
 
-/// Towards the model, but for what only some actions have.
+/// Validates and converts the settings common to all actions. Action-specific fields keep their defaults.
 pub fn spec(
     issues: &mut Issues,
     action: OperationAction,
@@ -68,7 +68,7 @@ pub fn spec(
     }
 }
 
-/// What an update changes; `None` for any other action.
+/// Validates the `set` field, which `update_schedules` requires and other actions must not have.
 pub fn changes(
     issues: &mut Issues,
     action: OperationAction,
@@ -117,7 +117,7 @@ fn changes_out(changes: &ScheduleChanges) -> wire::ScheduleChanges {
     }
 }
 
-/// A filter, towards the model. `None` when something was noted.
+/// Validates an operation's filter and converts it to the model; `None` if there are validation errors.
 pub fn selection(
     issues: &mut Issues,
     action: OperationAction,
@@ -216,7 +216,7 @@ fn obstacle(refusal: &Refusal) -> wire::OperationObstacle {
     }
 }
 
-/// Why an operation does not go on just now.
+/// The reason why an operation is currently waiting, if it is.
 fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     if row.state != OperationState::Running || row.room() > 0 {
         return row.waits_for.as_ref().map(obstacle);

@@ -1,14 +1,14 @@
-//! Values that an earlier version stored in a schedule, and that a request may no longer introduce.
+//! Lets a schedule keep values that an earlier release accepted but that are now invalid.
 //!
-//! Callers: `actions::schedules`. Invariant: such a value passes only where it is the stored one, so the schedule's other
-//! fields can still be changed.
+//! Invariant: such a value is accepted only if it equals the stored one. So the schedule's other fields can still be
+//! changed, but no request can introduce the value.
 
 use super::json::is_readable;
 use super::schedule::Definition;
 use punctual_model::schedule::JobTemplate;
 use punctual_wire::{self as wire, v1};
 
-/// What was kept out of a body while it is checked.
+/// Legacy values that are removed from a request during validation, and restored afterwards.
 #[derive(Default)]
 pub struct Outdated {
     payload: Option<Vec<u8>>,
@@ -32,7 +32,7 @@ impl Outdated {
         });
         Self {
             payload: payload.map(|_| stored.payload.clone()),
-            // A valid key stands in, because `key_slots` requires one.
+            // Substitute a valid key, because `key_slots` requires one.
             concurrency_key: key.map(|key| std::mem::replace(key, "key".into())),
         }
     }

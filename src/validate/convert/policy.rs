@@ -1,4 +1,4 @@
-//! Policies, in both directions.
+//! Converts retry, timeout, misfire, overlap and rate policies between JSON and the model.
 
 use crate::defaults;
 use crate::issues::{At, Issues};
@@ -9,7 +9,7 @@ use punctual_model::policy::{
 use punctual_wire::limits::{self, Bound};
 use punctual_wire::{self as wire, Span};
 
-/// Thousandths of a decimal inside `bound`.
+/// Converts a decimal to thousandths, and checks it against the limit `bound`.
 fn milli(issues: &mut Issues, at: &At<'_>, value: Option<f64>, default: u32, bound: &Bound) -> u32 {
     let Some(value) = value else { return default };
     let scaled = (value * 1_000.0).round();
@@ -22,7 +22,7 @@ fn milli(issues: &mut Issues, at: &At<'_>, value: Option<f64>, default: u32, bou
         );
         return default;
     }
-    // In range, so at most six digits: reading it back cannot fail.
+    // The value is in range and has at most six digits, so parsing cannot fail.
     format!("{scaled:.0}").parse().unwrap_or(default)
 }
 
@@ -40,7 +40,7 @@ pub fn retry(issues: &mut Issues, at: &At<'_>, wire: Option<wire::RetryPolicy>) 
         wire.initial_backoff,
         base.initial_backoff,
     );
-    // The default bound gives way to a longer first delay; one that was asked for does not.
+    // The default `max_backoff` grows to fit a longer `initial_backoff`; an explicit value does not.
     let max_default = base.max_backoff.max(initial_backoff);
     let max_backoff = spans(issues, "max_backoff", wire.max_backoff, max_default);
     if max_backoff < initial_backoff {
@@ -144,7 +144,8 @@ pub fn misfire(
     let catch_up_max = wire.catch_up_max.map_or(base.catch_up_max, |v| {
         issues.count(&at.key("catch_up_max"), v, &limits::CATCH_UP_MAX)
     });
-    // Both bound what "fire_all" creates. The default may stand beside another policy, because answers show it.
+    // Both fields apply only to `fire_all`. Their defaults are accepted with any policy, because responses include
+    // them.
     let rate = (catch_up_rate, catch_up_rate_per);
     let is_default_rate = rate == (base.catch_up_rate, base.catch_up_rate_per);
     for (name, is_default) in [
@@ -170,7 +171,7 @@ pub fn misfire(
     }
 }
 
-/// Reads `10/s`.
+/// Parses a rate such as `10/s`.
 fn rate_text(issues: &mut Issues, at: &At<'_>, text: &str) -> (u32, Millis) {
     let parts = text.split_once('/').and_then(|(count, unit)| {
         let per = match unit {

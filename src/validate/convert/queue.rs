@@ -1,4 +1,4 @@
-//! Queues, tenants, concurrency keys and pauses, in both directions.
+//! Converts queues, tenants and concurrency keys between JSON and the model.
 
 use crate::convert::{labels, paused, policy, same_as_path, tenant};
 use crate::defaults;
@@ -74,7 +74,7 @@ pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
     }
 }
 
-/// What a person defined.
+/// Converts a queue's settings for a response.
 pub fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
     wire::Queue {
         max_pending: spec.max_pending,
@@ -140,7 +140,7 @@ fn queue_defaults(
     }))
 }
 
-/// Towards answers, and towards requests that leave these out.
+/// Converts a queue's job defaults to their JSON type, for responses and for filling in requests.
 #[must_use]
 pub fn defaults_out(model: &QueueDefaults) -> wire::QueueDefaults {
     wire::QueueDefaults {
@@ -150,7 +150,7 @@ pub fn defaults_out(model: &QueueDefaults) -> wire::QueueDefaults {
     }
 }
 
-/// Towards the model, which has no number for one slot.
+/// Validates `key_slots`. The model stores the default of one slot as `None`.
 pub fn key_slots(
     issues: &mut Issues,
     at: &At<'_>,
@@ -192,7 +192,7 @@ pub fn preference_out(model: &Preference) -> wire::Preference {
     }
 }
 
-/// Adds the counts of one line.
+/// Adds one tenant's execution counts in one queue to `backlog`.
 pub fn add_counts(backlog: &mut wire::Backlog, counts: &LineCounts) {
     backlog.waiting = backlog.waiting.saturating_add(counts.waiting);
     backlog.ready = backlog.ready.saturating_add(counts.ready);
@@ -243,7 +243,7 @@ pub fn tenant_out(row: &Tenant) -> wire::Tenant {
     }
 }
 
-/// What a person defined.
+/// Converts a tenant's settings for a response.
 pub fn tenant_spec_out(spec: &TenantSpec) -> wire::Tenant {
     wire::Tenant {
         weight: Some(spec.weight),
@@ -269,7 +269,7 @@ pub fn usage_out(row: &Tenant, usage: &TenantUsage) -> wire::TenantUsage {
     }
 }
 
-/// Towards the model: most live leases and the rate of a concurrency key.
+/// Validates a concurrency key's limits, and returns its lease limit and rate limit.
 pub fn key_limits(
     issues: &mut Issues,
     wire: &wire::KeyLimits,

@@ -1,4 +1,4 @@
-//! Rules, in both directions.
+//! Converts schedule rules between JSON and the model.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{self as calendar, Calendars, Compiled, RuleError, ZoneData};
 use punctual_wire::{self as wire, limits};
 
-/// What reading a rule needs beside its text.
+/// The inputs needed to validate and compile a rule.
 #[derive(Clone, Copy)]
 pub struct RuleContext<'a> {
     /// Zone data in use.
     pub zones: &'a ZoneData,
-    /// Those of the tenant.
+    /// Looks up the tenant's calendars.
     pub calendars: &'a Calendars<'a>,
-    /// Now, on the cluster's clock: the default anchor.
+    /// The cluster's current time, which is the default anchor of an interval.
     pub now: Timestamp,
     /// The stored rule that this one replaces: its anchor is kept.
     pub previous: Option<&'a RuleSpec>,
@@ -25,7 +25,7 @@ pub struct RuleContext<'a> {
     pub identity: &'a str,
 }
 
-/// Towards the model, compiled and so checked. `None` when something was noted.
+/// Validates a rule, converts it to the model and compiles it; `None` if it is invalid.
 pub fn rule(
     issues: &mut Issues,
     at: &At<'_>,
@@ -94,7 +94,7 @@ pub fn rule_or_parents(
     }
 }
 
-/// Refuses what only a cron expression is read by. The defaults may stand there, because answers show them.
+/// Rejects cron-only options on other kinds of rule. Default values are accepted, because responses include them.
 fn only_of_cron(issues: &mut Issues, at: &At<'_>, wire: &wire::Rule) {
     let given = [
         (
@@ -117,7 +117,7 @@ fn only_of_cron(issues: &mut Issues, at: &At<'_>, wire: &wire::Rule) {
     }
 }
 
-/// The calendar's error, below the rule's place.
+/// Adds a rule error to `issues`, with its JSON pointer placed under `at`.
 fn note(issues: &mut Issues, at: &At<'_>, error: RuleError) {
     let code = match error.code {
         "rule_unsupported" => "not_supported",
@@ -215,7 +215,7 @@ fn check_calendars(issues: &mut Issues, at: &At<'_>, names: &[String]) {
     }
 }
 
-/// A list of local dates, sorted and each once.
+/// Parses a list of local dates, and returns them sorted and deduplicated.
 pub fn dates(
     issues: &mut Issues,
     place: &At<'_>,
@@ -269,7 +269,7 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         When::AfterEnd(delay) => out.after_end = Some((*delay).into()),
         When::Rrule(text) => out.rrule = Some(text.clone()),
         When::Iso8601(text) => out.iso8601 = Some(text.clone()),
-        // The parents are fields of the schedule.
+        // In JSON, the parents are fields of the schedule, not of its rule.
         When::After { .. } => {}
     }
     out

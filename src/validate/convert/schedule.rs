@@ -1,4 +1,4 @@
-//! Schedules, in both directions.
+//! Converts schedules between their API types and the model.
 
 use std::collections::BTreeMap;
 
@@ -25,18 +25,18 @@ use punctual_wire::http_call::LABEL;
 use punctual_wire::limits;
 use punctual_wire::{self as wire, Json, v1};
 
-/// A schedule as a person defined it, checked.
+/// A validated schedule definition from a request.
 #[derive(Clone, Debug)]
 pub struct Definition {
-    /// Queue of its executions.
+    /// The queue for the schedule's executions.
     pub queue: QueueId,
-    /// What is stored.
+    /// The definition in its stored form.
     pub spec: ScheduleSpec,
-    /// Its rule, ready to be asked.
+    /// The compiled rule, which computes occurrence times.
     pub compiled: Compiled,
 }
 
-/// Towards the model. `None` when something was noted.
+/// Validates a schedule and converts it to the model. Returns `None` if any validation error was recorded.
 pub fn definition(
     issues: &mut Issues,
     at: &At<'_>,
@@ -50,7 +50,7 @@ pub fn definition(
     let wire::Fields::<v1::Schedule> {
         schedule_id, tenant: owner, description, kind, queue, payload, http, priority, concurrency_key, labels, requires,
         key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
-        // Read above.
+        // These fields were already converted above.
         after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
         // Set by the server. The caller checks `revision`.
         incarnation: _, generation: _, revision: _, status: _,
@@ -126,31 +126,30 @@ fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>)
 
 /// The part of a schedule or submission that says what to run.
 pub struct TemplateWire<'a> {
-    /// Handler.
+    /// Name of the job's handler.
     pub kind: Option<&'a str>,
-    /// The schedule, whose name stands for a kind that nobody gives; `None`: a submission.
+    /// The schedule's id, which is the default for `kind`. `None` for a directly submitted job.
     pub schedule: Option<&'a ScheduleId>,
     pub payload: Option<Json>,
-    /// Instead of both.
+    /// An HTTP job, given instead of `kind` and `payload`.
     pub http: Option<wire::HttpCall>,
-    /// What of it was shown to whoever sends it back.
+    /// The view in which the client read the object. The basic view lacks the payload, so it cannot be written back.
     pub view: Option<wire::View>,
-    /// 0–9.
+    /// Priority, from 0 to 9.
     pub priority: Option<u8>,
     pub concurrency_key: Option<&'a str>,
     pub labels: Option<BTreeMap<String, String>>,
-    /// Requirements.
+    /// Labels that a worker must have to run the job.
     pub requires: Option<BTreeMap<String, String>>,
     pub key_slots: Option<u32>,
     pub prefers: Option<wire::Preference>,
-    /// Retries.
     pub retry: Option<wire::RetryPolicy>,
     pub timeouts: Option<wire::Timeouts>,
-    /// Notices.
+    /// Notification settings.
     pub notify: Option<wire::Notify>,
 }
 
-/// Towards the model. `None` when the kind is invalid.
+/// Validates a job template and converts it to the model. Returns `None` if the kind is invalid.
 pub fn template(
     issues: &mut Issues,
     at: &At<'_>,
@@ -213,7 +212,7 @@ pub fn template(
     })
 }
 
-/// What an answer needs beside the rows.
+/// The data that a schedule response needs in addition to the stored rows.
 pub struct Shown<'a> {
     /// Name of the tenant.
     pub tenant: &'a TenantId,
@@ -221,7 +220,7 @@ pub struct Shown<'a> {
     pub queue: String,
     /// Leave the payload out.
     pub basic: bool,
-    /// States of open executions, as far as they were read.
+    /// Number of open executions in each state, counting only those that were read.
     pub open: wire::OpenCounts,
     /// Local time of the next occurrence.
     pub local: Option<String>,
@@ -245,7 +244,7 @@ pub fn schedule_out(row: &Schedule, status: &ScheduleStatus, shown: Shown<'_>) -
     out
 }
 
-/// What a person defined, without what the server sets.
+/// Converts a schedule to its API type, without the fields that the server sets.
 #[must_use]
 pub fn definition_out(
     row: &Schedule,
@@ -259,7 +258,7 @@ pub fn definition_out(
     out
 }
 
-/// The same without its name.
+/// Converts a schedule's definition to its API type, without the schedule id and tenant.
 pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Schedule {
     let template = &spec.template;
     let http = http_call::shown(template);
@@ -381,7 +380,8 @@ pub fn count_open(counts: &mut wire::OpenCounts, state: ExecutionState) {
     }
 }
 
-/// What the ledger says of any execution, open or final. `at`: its nominal time; of one fired by hand, when that was.
+/// Builds the occurrence history fields that open and finished executions have in common. `at` is the scheduled time,
+/// or the trigger time of a manual run.
 #[must_use]
 pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> v1::OccurrenceRecord {
     let is_manual = cause == Cause::Triggered;
@@ -397,7 +397,7 @@ pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> v1::Occurre
     .into()
 }
 
-/// A row of the ledger, towards answers.
+/// Converts a row of the occurrence history to its API type.
 #[must_use]
 pub fn ledger_out(row: &LedgerRow) -> v1::OccurrenceRecord {
     match row {

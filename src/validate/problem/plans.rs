@@ -1,4 +1,4 @@
-//! The error responses for commands of the control plane that apply rejected.
+//! Builds the error responses for control plane commands that the state machine rejected.
 
 use super::{Code, Error};
 use punctual_model::command::control::ControlRefusal;

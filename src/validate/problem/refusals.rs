@@ -1,4 +1,4 @@
-//! What apply refused, in words that name the fix.
+//! Converts the state machine's rejections into error responses that tell the user how to fix the problem.
 
 use super::{Code, Error, LimitMet};
 use punctual_base::ids::{ExecutionId, OperationId, Revision, ScheduleId};

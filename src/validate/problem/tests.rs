@@ -1,4 +1,4 @@
-//! What each problem says, and which are worth a repeat.
+//! Tests the content of error responses, and which errors are retryable.
 
 use super::*;
 use punctual_base::ids::ExecutionId;

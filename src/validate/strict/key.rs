@@ -1,10 +1,10 @@
-//! The name of a member, borrowed where the text allows it.
+//! Deserializes the keys of JSON objects, borrowing them from the input where possible.
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, Visitor};
 
-/// A member's name.
+/// A key of a JSON object.
 pub(super) enum Text<'de> {
     Borrowed(&'de str),
     Owned(String),
@@ -19,7 +19,7 @@ impl Text<'_> {
     }
 }
 
-/// Reads a member's name.
+/// Deserializes a key of a JSON object.
 pub(super) struct KeyText;
 
 impl<'de> DeserializeSeed<'de> for KeyText {
