@@ -1,4 +1,4 @@
-//! The audit log.
+//! Defines the API types of the audit log.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

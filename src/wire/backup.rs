@@ -1,4 +1,4 @@
-//! Scheduled backups.
+//! Defines the API type for the status of scheduled backups.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Batches of submissions in which each item has its own idempotency key.
+//! Defines the API types for submitting many jobs in one request, each with its own idempotency key.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,5 +1,5 @@
-//! Batches: durable groups of executions with counters and follow-ups. Batch *requests*, which only carry many items at once,
-//! are in [`crate::v1::SubmitBatch`].
+//! Defines the API types for batches: durable groups of executions with counters and follow-up jobs. For a request that
+//! merely submits many jobs at once, see [`crate::v1::SubmitBatch`].
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Brakes.
+//! Defines the API types for circuit breakers, which the API calls brakes.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Named calendars and zone data.
+//! Defines the API types for named calendars and time zone data.
 
 use std::collections::BTreeMap;
 

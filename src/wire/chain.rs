@@ -1,4 +1,4 @@
-//! Schedules that run after other schedules or on every host, and what their executions and leases show of that.
+//! Defines the API types for chains, in which schedules run after other schedules.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Channels: named destinations for notifications.
+//! Defines the API types for channels, which are named destinations for notifications.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,8 @@ pub struct ChannelTest {
     pub execution_id: String,
 }
 
-/// The service behind a [`Channel`]. JSON uses its word, so that older clients can read newer types.
+/// The service that a [`Channel`] delivers to. [`Channel`] holds it as a string, so that older clients can read newer
+/// types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum ChannelType {
@@ -103,7 +104,7 @@ pub enum ChannelType {
 }
 
 impl ChannelType {
-    /// Every type with its word.
+    /// Every channel type, with its name in JSON.
     pub const ALL: [(Self, &'static str); 7] = [
         (Self::Slack, "slack"),
         (Self::Discord, "discord"),

@@ -1,4 +1,4 @@
-//! The cluster: members, health, the development clock.
+//! Defines the API types for the cluster's status, members and health, and for the development clock.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Dead letters by what went wrong, and calls about many of them.
+//! Defines the API types for grouping dead letters by error, and for replaying or discarding many at once.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

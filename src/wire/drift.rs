@@ -1,4 +1,4 @@
-//! The health of managed resources: operations, observations, drift.
+//! Defines the API types for the health of managed resources, including their operations, observations and drift.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -93,7 +93,7 @@ impl ResourceHealth {
         }
     }
 
-    /// Since when it is not in sync, as far as that is known.
+    /// Returns the time since which the resource has been out of sync, if that is known.
     #[must_use]
     pub fn since(&self) -> Option<Instant> {
         match (self.sync, &self.drift) {
@@ -202,7 +202,7 @@ pub struct ResourceOperation {
 }
 
 impl ResourceOperation {
-    /// `None`: all are done.
+    /// Returns the current step, or `None` if all steps are done.
     #[must_use]
     pub fn present_step(&self) -> Option<StepKind> {
         let step = self.steps.get((self.step as usize).checked_sub(1)?);
@@ -211,7 +211,7 @@ impl ResourceOperation {
     }
 }
 
-/// Such as `move from pg-main, step 3 of 6 (disable_source), blocked by due_time`.
+/// Formats the operation, for example as `move from pg-main, step 3 of 6 (disable_source), blocked by due_time`.
 impl fmt::Display for ResourceOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.purpose.as_str())?;

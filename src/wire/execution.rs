@@ -1,4 +1,4 @@
-//! Executions: submitting, reading and cancelling them.
+//! Defines the API types for submitting, reading and cancelling executions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Explanations: why something runs, or waits.
+//! Defines the API types that explain why a job is running or waiting.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The change feed.
+//! Defines the API types of the change feed.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

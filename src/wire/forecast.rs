@@ -1,4 +1,4 @@
-//! The load that schedules are going to make.
+//! Defines the API types that forecast how many runs schedules will create.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

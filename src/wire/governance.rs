@@ -1,4 +1,4 @@
-//! Rollout in waves, bulk repairs and earlier operations of managed resources.
+//! Defines the API types for gradual rollouts, bulk repairs and the operation history of managed resources.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

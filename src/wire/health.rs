@@ -1,4 +1,4 @@
-//! The health of managed resources, and the run history of jobs at providers.
+//! Defines the API types for the health of managed resources, and for the run history of jobs at providers.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ pub mod health_state {
     pub const NOT_RUNNING: &str = "not_running";
     /// The schedule matches its manifest, and a user paused it.
     pub const PAUSED: &str = "paused";
-    /// All of them.
+    /// All health states in this module.
     pub const ALL: [&str; 3] = [FAILING, NOT_RUNNING, PAUSED];
 }
 
-/// What a resource's health means for its owner, most severe first.
+/// How urgently a resource needs attention, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Severity {
@@ -27,7 +27,7 @@ pub enum Severity {
     OutOfSync,
     /// The job matches its manifest, but fails or does not run.
     NotWorking,
-    /// Its provider is still being updated.
+    /// The resource is still being updated at its provider.
     Updating,
     /// Nothing needs attention. This includes ignored drift, a pause, and the waiting period of a deletion or a move.
     Fine,

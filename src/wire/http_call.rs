@@ -1,7 +1,5 @@
-//! Executions that are one HTTP call.
-//!
-//! Purpose: what a person writes as `http`, what a worker for calls finds in the payload, and by what such work is known.
-//! Callers: the API, which checks it and writes the payload; `client::worker::http`, which makes the call; `cli`.
+//! Defines HTTP jobs, which are executions that send one HTTP request. It has the request field `http`, the payload
+//! that workers receive, and the kind and label that identify these jobs.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +8,15 @@ use utoipa::ToSchema;
 
 use crate::{Json, Span};
 
-/// Kind of executions that are HTTP calls.
+/// The execution kind of HTTP jobs.
 pub const KIND: &str = punctual_base::http_job::KIND;
-/// The label that they require, so that no other worker gets them, and that workers for them show.
+/// The worker label that HTTP jobs require, so that only HTTP workers receive them.
 pub const LABEL: (&str, &str) = punctual_base::http_job::LABEL;
 /// In the lease of an HTTP job, this label holds the value for `Idempotency-Key` and `webhook-id`; without it, the value is
 /// the execution id. Users cannot set it, because their label names cannot contain `=`.
 pub const DELIVERY_ID_LABEL: &str = "punctual=delivery-id";
 
-/// Headers that only the caller's own process sets; a name that ends in `-` stands for all that begin so.
+/// Headers that only the worker may set. A name that ends in `-` is a prefix.
 const OWN_HEADERS: [&str; 8] = [
     "punctual-",
     "webhook-",
@@ -30,7 +28,7 @@ const OWN_HEADERS: [&str; 8] = [
     "upgrade",
 ];
 
-/// Whether a header of this name is not for people to set.
+/// Whether this header is reserved for the worker, so that users may not set it.
 #[must_use]
 pub fn is_own_header(name: &str) -> bool {
     let name = name.to_ascii_lowercase();

@@ -1,16 +1,15 @@
-//! From the types of in-process schedulers: `cron::Schedule`, `chrono_tz::Tz`, `chrono::DateTime`.
+//! Converts from the types that in-process schedulers use: `cron::Schedule`, `chrono_tz::Tz` and `chrono::DateTime`.
+//! This helps programs migrate to Punctual.
 //!
-//! Purpose: who had a scheduler inside the program holds these, and moves with one call each.
-//! Callers: programs that use the client; `cli` for its comparison with the `cron` crate.
-//! Invariant: a converted rule names the same wall-clock times as the schedule that it came from, up to the year 2100,
-//! where that crate ends. What differs is what this product promises: clock changes (`docs/reference/schedules.md`).
+//! Invariant: a converted rule has the same wall-clock times as the original schedule, up to the `cron` crate's last
+//! year, 2100. Only the handling of clock changes differs (`docs/reference/schedules.md`).
 
 #[cfg(feature = "chrono")]
 mod instant {
     use crate::Instant;
     use punctual_base::time::Timestamp;
 
-    /// Milliseconds are kept, finer parts are cut; instants outside the years 1900 to 9999 become the nearest bound.
+    /// Truncates the time to milliseconds, and clamps it to the years 1900 to 9999.
     ///
     /// ```
     /// use punctual_wire::Instant;
@@ -25,7 +24,7 @@ mod instant {
         }
     }
 
-    /// The way back, for instants in answers.
+    /// Converts a timestamp from a response to a `chrono` time.
     ///
     /// ```
     /// let next: punctual_wire::Instant = "2026-03-01T09:00:00Z".parse()?;
@@ -42,7 +41,7 @@ mod instant {
 
 #[cfg(feature = "chrono-tz")]
 impl crate::Rule {
-    /// The rule, read in this zone.
+    /// Sets the rule's time zone.
     ///
     /// ```
     /// use punctual_wire::Rule;
@@ -65,11 +64,13 @@ mod rule {
 
     const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-    /// The same wall-clock times. That crate numbers weekdays from 1 = Sunday and wants both day fields to match, so
-    /// weekdays are written by name and `day_match` says `and` where it matters. Times that a clock change removes or
-    /// repeats are lost or doubled there; here they run once, unless you set `dst_gap` and `dst_overlap`.
+    /// Converts a schedule of the `cron` crate to a rule with the same wall-clock times.
     ///
-    /// A schedule that never fires (30 February) converts too; the server refuses it by name.
+    /// The `cron` crate numbers weekdays from 1 = Sunday, and requires both day fields to match. So the rule has
+    /// weekday names, and sets `day_match` to `and` where it matters. The crate loses or doubles the times that a clock
+    /// change skips or repeats. Punctual runs them once, unless you set `dst_gap` and `dst_overlap`.
+    ///
+    /// A schedule that never fires (30 February) is converted too, but the server rejects it.
     ///
     /// ```
     /// use punctual_wire::{DayMatch, Rule};
@@ -92,8 +93,9 @@ mod rule {
         }
     }
 
-    /// Six fields, or seven when not every year is meant. Written from the sets that the crate made of the text, because
-    /// it reads some things that we refuse (`Monday`, blanks inside a list, fields without a blank between them).
+    /// Builds a cron expression with six fields, or seven if the years are restricted. It uses the parsed values,
+    /// because the `cron` crate accepts syntax that Punctual rejects (`Monday`, spaces inside a list, fields with no
+    /// space between them).
     fn expression(schedule: &cron::Schedule) -> String {
         let texts = fields(schedule.source());
         let text = |at: usize| texts.get(at).map_or("", String::as_str);
@@ -111,7 +113,7 @@ mod rule {
         all.join(" ")
     }
 
-    /// The fields as they were written; the crate takes blanks beside `,`, `-` and `/`.
+    /// Splits the original expression into fields. The `cron` crate allows spaces around `,`, `-` and `/`.
     fn fields(source: &str) -> Vec<String> {
         let inside = [',', '-', '/'];
         let mut fields: Vec<String> = Vec::new();
@@ -126,7 +128,8 @@ mod rule {
         fields
     }
 
-    /// `*/5` stays what it is: a star makes a rule follow real time through clock changes, a list does not.
+    /// Formats one field. A step such as `*/5` is not expanded, because a rule with `*` follows elapsed time during a
+    /// clock change, and a rule with a list does not.
     fn field(values: &impl TimeUnitSpec, min: u32, text: &str) -> String {
         if values.is_all() {
             return "*".into();
@@ -152,7 +155,7 @@ mod rule {
         })
     }
 
-    /// Values with commas; three or more in a row as a range.
+    /// Formats a comma-separated list, in which three or more consecutive values become a range.
     fn list(values: &impl TimeUnitSpec, name: impl Fn(u32) -> String) -> String {
         let mut runs: Vec<(u32, u32)> = Vec::new();
         for value in values.iter() {

@@ -1,4 +1,4 @@
-//! The labels that a tenant indexes for fast searches.
+//! Defines the API type for the labels that a tenant indexes for fast searches.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! The worker's calls: claim, renew, complete, fail, release, report; and an operator's revoke.
+//! Defines the API types with which workers claim, renew, complete, fail and release leases, and operators revoke them.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ object! {
 }
 
 impl Lease {
-    /// How later calls name it.
+    /// Returns the fields that identify this lease in later requests.
     #[must_use]
     pub fn reference(&self) -> LeaseRef {
         LeaseRef {

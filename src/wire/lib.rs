@@ -1,16 +1,15 @@
-//! JSON types of the HTTP contract.
+//! Defines the JSON types of the HTTP API. The server, client, worker and command line share them, and the OpenAPI
+//! document is generated from them. Of Punctual's crates, this one depends only on `base`.
 //!
-//! Purpose: one set of types for server, client, worker and command line; the OpenAPI document is generated from
-//! them. Callers: `api`, `client`, `worker`, `cli`. They use nothing of ours but the base.
 //! Invariants:
-//! 1. Reading is lenient here (a client ignores unknown fields); the server refuses unknown fields of requests on
-//!    top of it (`api::body`).
-//! 2. In a request, a field that is `null` or left out means its documented default; zero means zero. An answer
-//!    shows the concrete value.
-//! 3. Instants are RFC 3339 (any offset in, UTC with milliseconds out), durations are text such as `1h30m`, and
-//!    integers in milliseconds have names that end in `_ms`. Integers stay below 2^53.
-//! 4. States are enums. Reasons and outcomes are text, because their lists grow and a worker must read the answers of newer
-//!    servers; the document names those of its own version.
+//! 1. Deserialization ignores unknown fields, as clients need. The server rejects unknown request fields separately
+//!    (`validate::body`).
+//! 2. In a request, an omitted or `null` field means its documented default, and zero means zero. A response shows the
+//!    actual value.
+//! 3. Timestamps are RFC 3339: requests may use any offset, and responses use UTC with milliseconds. Durations are text
+//!    such as `1h30m`, or integer milliseconds in fields whose names end in `_ms`. Integers stay below 2^53.
+//! 4. States are enums. Reasons and outcomes are strings, because new values are added and a worker must be able to
+//!    read the responses of newer servers. The OpenAPI document lists the values of its own version.
 //!
 //! Schedules, executions, leases and the other objects that gain fields are in [`v1`].
 //!
@@ -22,10 +21,10 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
-//! Features: `cron`, `chrono-tz` and `chrono` convert from the types of the crates of these names, which programs hold
-//! that had their scheduler inside.
+//! The features `cron`, `chrono-tz` and `chrono` add conversions from the types of those crates, for programs that
+//! migrate from an in-process scheduler.
 
-// Other people's programs use this crate.
+// This crate is a public library, so every public item needs documentation.
 #![warn(missing_docs)]
 #![cfg_attr(
     test,

@@ -1,7 +1,5 @@
-//! The bounds of the HTTP contract, as `GET /v1/limits` serves them.
-//!
-//! Purpose: one table for server and clients. Its rows stand in the base, because names, rules and stored values keep them
-//! too. Callers: `api`, `client`, `cli`, `worker`.
+//! Exposes the limits of the HTTP API, as `GET /v1/limits` returns them. The server and clients share one table. It is
+//! defined in `base`, because the limits also apply to names, rules and stored values.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +34,7 @@ pub struct Limits {
     pub defaults: BTreeMap<String, crate::Json>,
 }
 
-/// The table as it is served.
+/// Builds the response of `GET /v1/limits`.
 #[must_use]
 pub fn served(defaults: BTreeMap<String, crate::Json>) -> Limits {
     let mut limits: Vec<Limit> = TABLE

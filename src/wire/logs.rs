@@ -1,4 +1,4 @@
-//! The output of jobs: what workers append, and the pages in which it is read.
+//! Defines the API types for appending to and reading the logs of jobs.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -119,13 +119,13 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// The line that stands for the dropped bytes, if there are any.
+    /// Returns the line to display in place of dropped output, if any was dropped.
     #[must_use]
     pub fn marker(&self) -> Option<String> {
         (self.dropped_bytes > 0).then(|| Self::marker_for(self.dropped_bytes))
     }
 
-    /// The line that stands for so many dropped bytes.
+    /// Returns the line to display in place of `bytes` bytes of dropped output.
     #[must_use]
     pub fn marker_for(bytes: u64) -> String {
         format!("[punctual: {bytes} bytes dropped by the log's size or rate limit]")

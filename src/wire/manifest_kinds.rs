@@ -1,7 +1,7 @@
-//! Manifests of kinds that the released [`ResourceKind`](crate::ResourceKind) lacks.
+//! Supports manifests of kinds that the released [`ResourceKind`](crate::ResourceKind) lacks.
 //!
-//! Such a manifest has no `kind`, and its name starts with the kind: `Channel/billing/ops`. Older clients can read that form.
-//! Files and requests may also use `kind: Channel` with the plain name.
+//! Such a manifest has no `kind`, and its name starts with the kind: `Channel/billing/ops`. Older clients can read that
+//! form. Files and requests may also use `kind: Channel` with the plain name.
 
 use serde::Deserialize;
 
@@ -36,7 +36,7 @@ impl Manifest {
     }
 }
 
-/// A [`Manifest`] as it is written, with any kind.
+/// The input form of a [`Manifest`], whose `kind` also accepts the newer resource kinds.
 #[derive(Default, Deserialize)]
 #[serde(default, rename = "Manifest")]
 pub(crate) struct Written {

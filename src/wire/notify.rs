@@ -1,4 +1,4 @@
-//! Notification settings.
+//! Defines the API type for notification settings.
 
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{RefOr, Schema};
@@ -6,7 +6,7 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::{HttpCall, Span};
 
-/// Starts an entry of [`Notify::on`] that names a channel.
+/// Prefix of the entries in [`Notify::on`] that name a channel.
 const CHANNEL: &str = "channel:";
 
 /// Which events send a notification, and where. Each notification is a separate execution with the event as its payload.

@@ -1,4 +1,4 @@
-//! Operations: one piece of bulk work.
+//! Defines the API types for bulk operations.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! What needs somebody, and how things went lately.
+//! Defines the API types of the overview: problems that need attention, and recent activity.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Pages of lists, how much of an item they show, and the shape of a batch answer.
+//! Defines the API types for paginated lists, basic and full views, and the result of each item in a batch request.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Manifests, plans and managed resources.
+//! Defines the API types for manifests, plans and managed resources.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Policies that judge plans. In a glob `*` stands for any text, and nothing else is special.
+//! Defines the API types for the policies that plans must satisfy. In their patterns, `*` matches any text, and no
+//! other character is special.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Policies that schedules, executions and queues carry. Every field is optional in a request; `null` is the default.
+//! Defines the API types for retry, timeout, misfire, overlap and rate settings. In a request, an optional field that
+//! is omitted or `null` gets its default.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Previews: times of a rule and delays of a retry policy, without storing anything.
+//! Defines the API types that preview a rule's times or a retry policy's delays, without storing anything.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

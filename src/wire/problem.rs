@@ -1,4 +1,4 @@
-//! Error answers: RFC 9457 with a closed list of codes.
+//! Defines the body of error responses: RFC 9457 problem details, with a fixed list of codes.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

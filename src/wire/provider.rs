@@ -1,4 +1,5 @@
-//! Providers, and what their workers are told and report. A worker reads and writes jobs; the server compares and decides.
+//! Defines the API types for providers and their workers. A worker only reads and writes external jobs; the server
+//! compares them with the manifests and decides what to change.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

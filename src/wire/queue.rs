@@ -1,4 +1,4 @@
-//! Queues, concurrency keys, pauses and throttles.
+//! Defines the API types for queues, concurrency keys, pauses and throttles.
 
 use std::collections::BTreeMap;
 

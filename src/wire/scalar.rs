@@ -1,6 +1,4 @@
-//! Instants, durations and raw JSON as they stand in bodies.
-//!
-//! Callers: every type of `wire`.
+//! Defines how timestamps, durations and raw JSON values appear in request and response bodies.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,7 +16,8 @@ use punctual_base::time::{Millis, Timestamp, duration, instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub Timestamp);
 
-/// On a server, from log time. What is calendar time already (a nominal time, a rule's bounds) is `Instant(at)`.
+/// On a server, converts log time to calendar time. Use `Instant(at)` for a value that is already in calendar time,
+/// such as a scheduled time or a rule's start and end.
 impl From<Timestamp> for Instant {
     fn from(at: Timestamp) -> Self {
         Self(at.shown())
@@ -150,23 +149,23 @@ impl Json {
         Self(RawValue::NULL.to_owned())
     }
 
-    /// From text that must be one JSON value.
+    /// Wraps JSON text.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// If the text is not exactly one valid JSON value.
     pub fn from_text(text: String) -> Result<Self, serde_json::Error> {
         RawValue::from_string(text).map(Self)
     }
 
-    /// From anything that serialises.
+    /// Serialises `value` to JSON.
     ///
     /// # Errors
-    /// What the value's own serialisation says.
+    /// If the value cannot be serialised.
     pub fn from_value<T: Serialize + ?Sized>(value: &T) -> Result<Self, serde_json::Error> {
         serde_json::value::to_raw_value(value).map(Self)
     }
 
-    /// Stored JSON text; empty means `null`. Bytes that are no JSON (which nothing stores) read as `null`.
+    /// Wraps JSON text from the store. Empty input gives `null`, and so does invalid JSON, which is never stored.
     #[must_use]
     pub fn from_stored(bytes: &[u8]) -> Self {
         if bytes.is_empty() {
@@ -184,16 +183,16 @@ impl Json {
         self.0.get()
     }
 
-    /// Whether it is `null`.
+    /// Whether the value is `null`.
     #[must_use]
     pub fn is_null(&self) -> bool {
         self.0.get() == "null"
     }
 
-    /// As a value of the wanted type.
+    /// Deserialises the value as `T`.
     ///
     /// # Errors
-    /// What does not fit.
+    /// If the value does not match `T`.
     pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         serde_json::from_str(self.0.get())
     }
@@ -231,7 +230,7 @@ impl<'de> Deserialize<'de> for Json {
 
 impl PartialSchema for Json {
     fn schema() -> RefOr<Schema> {
-        // No type at all: any JSON value.
+        // A schema without a type accepts any JSON value.
         ObjectBuilder::new()
             .schema_type(SchemaType::AnyValue)
             .description(Some("Any JSON value, kept as it was sent."))
@@ -241,7 +240,7 @@ impl PartialSchema for Json {
 
 impl ToSchema for Json {}
 
-/// At most the first 60 characters, for messages.
+/// Truncates text to 60 characters for an error message.
 fn shortened(text: &str) -> String {
     let mut short: String = text.chars().take(60).collect();
     if short.len() < text.len() {

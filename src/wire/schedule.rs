@@ -1,4 +1,4 @@
-//! Schedules and their rules.
+//! Defines the API types for schedules and their rules.
 
 use std::collections::BTreeMap;
 
@@ -358,7 +358,7 @@ pub struct TriggerSchedule {
     pub overlap: Option<Overlap>,
 }
 
-/// A field that was sent, `null` included, is `Some`.
+/// Deserialises any value, including `null`, as `Some`, so that only an omitted field is `None`.
 fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Json>, D::Error> {
     Json::deserialize(deserializer).map(Some)
 }

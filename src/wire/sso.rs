@@ -1,4 +1,4 @@
-//! Single sign-on with OpenID Connect.
+//! Defines the API types for single sign-on with OpenID Connect.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -26,7 +26,7 @@ pub struct RedeemCode {
 }
 
 impl RedeemCode {
-    /// A request for `code`.
+    /// Creates a request to redeem an authorization code.
     #[must_use]
     pub fn new(code: impl Into<String>, code_verifier: impl Into<String>) -> Self {
         Self {
@@ -46,7 +46,7 @@ pub struct ExchangeJwt {
 }
 
 impl ExchangeJwt {
-    /// A request for `jwt`.
+    /// Creates a request to exchange `jwt` for an API token.
     #[must_use]
     pub fn new(jwt: impl Into<String>) -> Self {
         Self { jwt: jwt.into() }

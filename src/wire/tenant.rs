@@ -1,4 +1,4 @@
-//! Tenants.
+//! Defines the API types for tenants.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

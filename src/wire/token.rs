@@ -1,4 +1,4 @@
-//! API tokens.
+//! Defines the request and response types for API tokens.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,7 +1,7 @@
-//! The API objects that gain fields from release to release, each with all its fields.
+//! Exports the API objects that gain fields from release to release, each with all its fields.
 //!
-//! They are `#[non_exhaustive]`: start from `default()` or from a response, and assign the fields that you need. The types with
-//! the same names at the crate's root are frozen copies from earlier releases, and lack the newer fields.
+//! They are `#[non_exhaustive]`: start from `default()` or from a response, and assign the fields that you need. The
+//! types with the same names at the crate's root are frozen copies from earlier releases, and lack the newer fields.
 
 pub use crate::audit::AuditRecord;
 pub use crate::batch::{SubmitBatch, SubmitBatchResult, SubmitResult};

@@ -1,4 +1,4 @@
-//! Workers that the leader has seen.
+//! Defines the API types that describe the workers known to the leader.
 
 use std::collections::BTreeMap;
 

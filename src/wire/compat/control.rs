@@ -1,4 +1,4 @@
-//! The released types of plans, policies, providers, the audit log and tokens.
+//! Keeps the types of earlier releases for plans, policies, providers, the audit log and tokens.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The released types of executions, leases and queues.
+//! Keeps the types of earlier releases for executions, leases and queues.
 
 use std::collections::BTreeMap;
 

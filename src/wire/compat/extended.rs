@@ -1,4 +1,4 @@
-//! The fields that 0.2.0 added to the types of 0.1.0, and [`Extended`], which joins the two.
+//! Defines the fields that 0.2.0 added to the types of 0.1.0, and [`Extended`], which combines the old and new fields.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub struct Extended<T, A> {
 }
 
 impl<T, A> Extended<T, A> {
-    /// Joins the two.
+    /// Combines the original fields with the added ones.
     pub const fn new(base: T, added: A) -> Self {
         Self { base, added }
     }
@@ -213,7 +213,7 @@ pub struct ReportLogs {
 }
 
 impl ScheduleAdded {
-    /// The JSON names of its fields.
+    /// The JSON names of this struct's fields.
     pub const FIELDS: &[&str] = &[
         "after_schedules",
         "run_if",

@@ -1,7 +1,7 @@
-//! The types of releases 0.1.0 and 0.2.0 that [`v1`](crate::v1) replaces, with conversions.
+//! Keeps the types of releases 0.1.0 and 0.2.0 that [`v1`](crate::v1) replaces, and converts between the two.
 //!
-//! Programs build these structs with struct expressions, so they can never gain a field. Do not edit them. The server, the CLI
-//! and the console do not use them, which `tests/tidy.rs` checks.
+//! Programs build these structs with struct expressions, so they can never gain a field. Do not edit them. The server,
+//! the CLI and the console do not use them, which `tests/tidy.rs` checks.
 
 #![allow(missing_docs, reason = "the fields are documented once, in v1")]
 

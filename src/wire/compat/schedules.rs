@@ -1,4 +1,4 @@
-//! The released types of schedules and bulk operations.
+//! Keeps the types of earlier releases for schedules and bulk operations.
 
 use std::collections::BTreeMap;
 
