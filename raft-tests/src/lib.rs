@@ -1,8 +1,8 @@
-//! Seeded simulation of a Punctual cluster.
+//! Simulates a Punctual cluster deterministically. Real nodes run on a simulated clock, network and disk, thousands of
+//! times faster than real time, and any failure can be replayed from its seed.
 //!
-//! Purpose: run real nodes on simulated time, network and disk, thousands of times faster than the clock, and replay any
-//! failure from its seed.
-//! Parts: [`sim`] is the world, [`workload`] what it is used for. `cargo run -p raft-tests --release -- --help`.
+//! [`sim`] is the simulated environment, and [`workload`] has the clients and their checks. For the options, run
+//! `cargo run -p raft-tests --release -- --help`.
 
 pub mod sim;
 pub mod workload;

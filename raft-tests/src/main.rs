@@ -1,7 +1,7 @@
-//! Runs batches of seeds.
+//! Runs the simulation for a range of seeds. It prints each failure with the command that replays it, and then a
+//! one-line JSON summary.
 //!
-//! Purpose: the command line of the simulation. It prints failures with the command that replays them, and one JSON line
-//! for the ledger at the end; it exits with 1 if a rule was broken or the batch was empty of what it must contain.
+//! The exit code is 1 if an invariant was violated, or if the seeds did not cover the required kinds of events.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use raft_tests::sim::seed::Seed;
 use raft_tests::sim::{SeedReport, run_seed};
 use raft_tests::workload::Kind;
 
-/// That of glibc takes an eighth of the processor time.
+/// Replaces glibc's allocator, which would use an eighth of the CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -185,12 +185,12 @@ fn missing(required: &[&'static str], counters: &Counters, seeds: usize) -> Vec<
     required.iter().filter(absent).copied().collect()
 }
 
-/// What a batch came to.
+/// The combined results of all seeds.
 #[derive(Default)]
 struct Verdict {
     total: Counters,
     failed: Vec<u64>,
-    /// Seeds that did too little to count.
+    /// Number of seeds with too few writes, faults or elections to be a meaningful test.
     thin: u64,
     hash: u64,
 }

@@ -1,4 +1,4 @@
-//! The simulation proves itself: it is repeatable, and it finds bugs that are planted.
+//! Tests that the simulation is repeatable and finds deliberately inserted bugs, and runs each fault scenario once.
 
 use clap::ValueEnum;
 use raft_tests::sim::ills::Ill;
@@ -36,7 +36,7 @@ fn ordinary_seeds_hold_and_are_not_empty() {
     }
 }
 
-/// Seeds of `0..count` in which `overrides` break a rule.
+/// Counts the seeds in `0..count` that violate an invariant when run with `overrides`.
 fn broken(count: u64, overrides: &Overrides) -> u64 {
     let fails = |seed: &u64| !run(*seed, overrides).violations.is_empty();
     u64::try_from((0..count).filter(fails).count()).unwrap_or(0)
@@ -160,7 +160,8 @@ fn chains_batches_and_hosts_keep_their_invariants() {
     }
 }
 
-/// For the table of `scripts/canaries`.
+/// Prints the first seed that detects a deliberately inserted bug. `scripts/canaries` builds its table from this
+/// output.
 #[test]
 #[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]
 fn first_seed_that_fails() {

@@ -1,8 +1,8 @@
-//! Carries out planned faults.
+//! Injects the planned faults. When a fault is due, this module picks its target node, applies the fault, and later
+//! undoes it.
 //!
-//! Purpose: resolve targets when their time comes, apply the fault, and undo it when its time is over.
-//! Callers: [`super::run`].
-//! Invariants: undoing is scheduled with the fault, so nothing depends on who is running then.
+//! Invariant: the undo step is scheduled together with the fault, so it does not depend on which nodes are running
+//! later.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::network::LinkQuality;
 use super::runtime::{SimRuntime, pause, resume};
 use super::world::{World, address};
 
-/// Carries out `planned` in order, at their times.
+/// Injects each of the `planned` faults at its planned time.
 pub async fn drive(world: &World, planned: Vec<Planned>) {
     let start = Instant::now();
     for Planned { at_ms, event } in planned {
@@ -59,7 +59,7 @@ fn restart_after(world: &World, node: u64, ms: u64) {
     });
 }
 
-/// Cuts or restores everything between `node` and the others.
+/// Cuts or restores the network links between `node` and all other nodes.
 fn cut(world: &World, node: u64, outward: bool, inward: bool, cut: bool) {
     let ids: Vec<u64> = world.inner.nodes.lock().keys().copied().collect();
     for other in ids.into_iter().filter(|id| *id != node) {
@@ -72,7 +72,7 @@ fn cut(world: &World, node: u64, outward: bool, inward: bool, cut: bool) {
     }
 }
 
-/// Applies `event`; `false` if there was nobody to hit.
+/// Injects the fault `event`. Returns `false` if there is no suitable target node.
 fn carry_out(world: &World, event: Event) -> bool {
     world.trace().event(event.name(), 0, &[]);
     match event {
@@ -127,7 +127,8 @@ fn hit(world: &World, node: u64, event: Event) {
         }
         Event::LongOutage { down_ms, .. } => {
             world.crash(node);
-            // Those who stay take a snapshot, so that the log the node needs is gone when it returns.
+            // The remaining nodes take a snapshot, so that the log entries that this node needs are purged before it
+            // restarts.
             after(world, down_ms * 3 / 4, |world| {
                 for raft in world.running().into_iter().filter_map(|id| world.raft(id)) {
                     world.spawn(async move { raft.trigger_snapshot().await });
@@ -216,8 +217,8 @@ fn split(world: &World, mask: u64, cut: bool) {
     }
 }
 
-/// The leader's disk slows down, it loses power with a tail that the others may already have, and is back before
-/// anybody stands for election.
+/// Slows the leader's disk, crashes the leader, and restarts it before an election begins. The crash loses unsynced log
+/// entries that the followers may already have.
 fn fast_return(world: &World, slow_ms: u64, down_ms: u64) -> bool {
     let Some(leader) = world.leader() else {
         return false;
@@ -246,7 +247,7 @@ fn replace(world: &World, target: Target) -> bool {
     let Some(node) = resolve(world, target).filter(|node| world.leader() != Some(*node)) else {
         return false;
     };
-    // A cluster is founded by all of its nodes.
+    // Forming a cluster needs all its initial nodes, so no node may be destroyed before then.
     let has_log = |id: &u64| {
         world
             .raft(*id)
@@ -272,7 +273,7 @@ fn replace(world: &World, target: Target) -> bool {
     true
 }
 
-/// A change of members that the harness wants.
+/// A membership change that the harness requests.
 #[derive(Clone, Copy)]
 enum Wish {
     Gone(u64),
@@ -302,7 +303,7 @@ impl Wish {
     }
 }
 
-/// Asks whoever leads, again and again, until the wish has come true.
+/// Retries the membership change on the current leader until it takes effect. Returns `false` after 20 seconds.
 async fn persist(world: &World, wish: Wish) -> bool {
     let give_up = Instant::now() + Duration::from_secs(20);
     while Instant::now() < give_up {

@@ -1,14 +1,12 @@
-//! Clocks of the nodes: virtual time with an offset, a drift and jumps.
-//!
-//! Purpose: let wall clocks disagree while timers stay exact, as on real machines.
-//! Callers: [`super::world`]; nodes through [`Clock`].
+//! Simulates each node's clock as virtual time plus an offset, drift and jumps. As on real machines, wall clocks can
+//! disagree while timers stay exact.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use punctual_base::time::{Clock, Millis, Timestamp};
 
-/// Wall time at virtual zero: 2026-03-01T00:00:00Z, before a clock change of most zones.
+/// Wall-clock time at the start of a run: 2026-03-01T00:00:00Z, shortly before most daylight saving changes.
 pub const WALL_START_MS: i64 = 1_772_323_200_000;
 
 #[derive(Debug, Default)]
@@ -40,12 +38,12 @@ impl SimClock {
         skew.offset_ms = skew.offset_ms.saturating_add(by_ms);
     }
 
-    /// Makes the wall clock run faster (slower if negative) by this many millionths from the start on.
+    /// Makes the wall clock run fast by `ppm` parts per million (slow if negative), counted from the start of the run.
     pub fn drift(&self, ppm: i64) {
         self.skew.lock().drift_ppm = ppm;
     }
 
-    /// Back to virtual time.
+    /// Removes the offset and drift, so that the clock shows the true time again.
     pub fn heal(&self) {
         *self.skew.lock() = Skew::default();
     }
@@ -54,7 +52,7 @@ impl SimClock {
         i64::try_from(self.start.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// The true time, which no node sees.
+    /// The simulated time without this clock's offset and drift. Only the harness can read it.
     #[must_use]
     pub fn truth(&self) -> Timestamp {
         Timestamp::from_millis(WALL_START_MS.saturating_add(self.elapsed_ms()))

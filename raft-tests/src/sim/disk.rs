@@ -1,8 +1,8 @@
-//! The disk under each node's log.
+//! Simulates the disk that stores each node's Raft log. Syncs take time and can stall or fail, and a crash can lose
+//! unsynced data.
 //!
-//! Purpose: syncs that take time, stall, fail, and a crash that loses what was not synced.
-//! Callers: [`super::world`].
-//! Invariants: as `punctual_store::log::mem`; a sync ends in the life in which it began or not at all.
+//! Invariants: those of `punctual_store::log::mem` apply. A sync that is in progress when the node crashes never
+//! completes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +28,13 @@ struct Inner {
 /// One node's disk; survives its crashes.
 #[derive(Clone)]
 pub struct SimDisk {
-    /// What the log wrote.
+    /// The stored contents of the Raft log.
     pub log: MemDisk,
     inner: Arc<Mutex<Inner>>,
 }
 
 impl SimDisk {
-    /// An empty disk whose syncs take between the two bounds, in microseconds.
+    /// Creates an empty disk. `sync_us` is the minimum and maximum duration of a sync, in microseconds.
     #[must_use]
     pub fn new(rng: SmallRng, sync_us: (u64, u64)) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl SimDisk {
         self.inner.lock().sync_us = (ms * 1_000, ms * 1_500 + 1);
     }
 
-    /// Back to the usual speed.
+    /// Restores the normal sync speed, and cancels a pending sync failure.
     pub fn heal(&self) {
         let mut inner = self.inner.lock();
         inner.sync_us = inner.usual_us;
@@ -72,7 +72,7 @@ impl SimDisk {
         self.inner.lock().syncs
     }
 
-    /// Power loss: a random part of what was not synced survives, cut anywhere.
+    /// Simulates a power loss: only a random prefix of the unsynced data survives.
     pub fn crash(&self) {
         let unsynced = self.log.unsynced();
         let (keep, torn) = {
@@ -84,7 +84,7 @@ impl SimDisk {
         self.log.crash(keep, torn);
     }
 
-    /// The device for a node's life.
+    /// Returns the sync device for the node process identified by `scope`.
     #[must_use]
     pub fn device(&self, scope: Scope) -> Arc<dyn SyncDevice> {
         Arc::new(Device {

@@ -1,8 +1,7 @@
-//! Faults, drawn up front.
+//! Generates a run's random faults in advance, as a list of timed events that [`super::chaos`] injects. A failing list
+//! can be reduced by hand.
 //!
-//! Purpose: a list of events at virtual times that [`super::world`] carries out; a failing list can be cut down by hand.
-//! Callers: [`super::run`].
-//! Invariants: the list depends on the seed alone, never on what the cluster did. Targets such as "the leader" are
+//! Invariant: the list depends only on the seed, never on the cluster's behaviour. Targets such as "the leader" are
 //! resolved when the event happens.
 
 use rand::RngExt;
@@ -11,33 +10,33 @@ use rand::rngs::SmallRng;
 use super::options::Options;
 use super::seed::Seed;
 
-/// Whom a fault hits.
+/// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Whoever leads at that moment (any node if nobody does).
+    /// The current leader, or any node if there is no leader.
     Leader,
-    /// This node, counted among the living members.
+    /// The n-th running node, modulo the number of running nodes.
     Nth(u64),
 }
 
-/// One fault.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Power loss, and a restart after `down_ms`.
     Crash { target: Target, down_ms: u64 },
-    /// The disk slows down, then a power loss and a return well before anybody stands for election.
+    /// The leader's disk slows down. The leader then loses power, and restarts well before an election begins.
     FastReturn { slow_ms: u64, down_ms: u64 },
     /// Every node loses power at once.
     CrashAll { down_ms: u64 },
-    /// The node hears nobody and nobody hears it.
+    /// The node can neither send nor receive messages.
     Isolate { target: Target, for_ms: u64 },
-    /// The node is not heard (`outward`) or hears nobody.
+    /// The node's outgoing messages are dropped if `outward` is set, otherwise its incoming messages.
     OneWay {
         target: Target,
         outward: bool,
         for_ms: u64,
     },
-    /// A random split into two sides.
+    /// A network partition into two random groups of nodes.
     Split { mask: u64, for_ms: u64 },
     /// All of a node's links become slow.
     SlowLinks {
@@ -55,22 +54,22 @@ pub enum Event {
     DiskError { target: Target },
     /// The wall clock jumps.
     ClockJump { target: Target, by_ms: i64 },
-    /// The wall clock runs wrong from now on.
+    /// The wall clock runs too fast or too slow from now on.
     ClockDrift { target: Target, ppm: i64 },
     /// A snapshot is built and the log purged as far as allowed.
     Snapshot { target: Target },
-    /// The node is away so long that it needs a snapshot.
+    /// The node is down for so long that it needs a snapshot to catch up.
     LongOutage { target: Target, down_ms: u64 },
-    /// Leadership moves.
+    /// The leader transfers leadership to another node.
     Transfer,
     /// A follower loses its disk, is removed, and an empty node joins under a new id.
     Replace { target: Target },
-    /// The node's process stands still: its messages wait, its timers are late.
+    /// The node's process is suspended, which delays its messages and timers.
     Pause { target: Target, for_ms: u64 },
 }
 
 impl Event {
-    /// The name under which it is counted.
+    /// The fault's name in counters and traces.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -99,7 +98,6 @@ impl Event {
 pub struct Planned {
     /// Milliseconds since the start.
     pub at_ms: u64,
-    /// What happens.
     pub event: Event,
 }
 
@@ -183,7 +181,7 @@ fn fast_return(rng: &mut SmallRng, short: u64) -> Event {
     }
 }
 
-/// The faults of `seed`.
+/// Generates the list of faults for `seed`.
 #[must_use]
 pub fn plan(seed: Seed, options: &Options) -> Vec<Planned> {
     let rng = &mut seed.stream("faults", 0);

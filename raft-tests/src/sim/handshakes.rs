@@ -1,6 +1,5 @@
-//! The real handshake, once between any two lives of nodes.
+//! Runs the real peer handshake between simulated nodes, and repeats it after either node restarts.
 //!
-//! Callers: [`super::world`] makes a door for each life; [`super::network`] knocks before it delivers.
 //! Invariant: a handshake takes no time and lets no other task run, so messages keep their order.
 
 use std::collections::BTreeSet;
@@ -17,12 +16,12 @@ use punctual_state::machine::Machine;
 use super::NodeContext;
 use super::runtime::Scope;
 
-/// Who a node is to the others, in one life.
+/// The identity that a node presents in handshakes, and its open connections. It is recreated at each restart.
 pub struct Door {
     pub(super) scope: Scope,
     pub(super) presence: Presence,
     rt: Arc<dyn Runtime>,
-    /// The lives that have let this one in, and as whom each was called.
+    /// The peer processes that accepted a handshake from this node, each with the node id that was dialled.
     connections: Mutex<BTreeSet<(Scope, u64)>>,
 }
 
@@ -62,7 +61,7 @@ impl Door {
         })
     }
 
-    /// Whether `caller` goes on after a handshake with this node, and whether this node does.
+    /// Runs a handshake from `caller` to this node. Returns whether the caller accepts it, and whether this node does.
     pub(super) fn shake(&self, caller: &Presence, to: u64) -> (bool, bool) {
         let visit = caller.visit(&self.presence, to, self.rt.as_ref());
         let mut visit = pin!(tokio::task::unconstrained(visit));
@@ -70,7 +69,7 @@ impl Door {
         done.expect("a handshake waits for nothing but its other side")
     }
 
-    /// Whether this node has, or gets, a connection to `host`, which it calls as node `to`.
+    /// Connects to `host`, addressed as node `to`, unless already connected. Returns `false` if the handshake fails.
     pub(super) fn reaches(&self, host: &Self, to: u64) -> bool {
         let mut open = self.connections.lock();
         open.contains(&(host.scope, to))

@@ -1,7 +1,7 @@
-//! Faults beyond those that Raft bears, one in a run.
+//! Injects faults that Raft alone does not handle, such as corrupted state or a disk restored from an old copy.
 //!
-//! Purpose: the guards against them promise something only while the other nodes are well, so they take the place of the drawn
-//! faults. The seed still decides whom they hit, when, and everything else. Callers: [`super::run`].
+//! The protections against these faults only work while the other nodes are healthy. So a run has at most one scenario,
+//! which replaces the random faults. The seed still decides the target, the timing and all other details.
 
 mod newcomers;
 
@@ -56,7 +56,7 @@ pub enum Ill {
     LateReads,
 }
 
-/// Gives an ill to one in five of the runs that have the nodes and the time for it.
+/// Picks a fault scenario for one in five of the runs that have enough nodes and time.
 pub(super) fn draw(seed: Seed, options: &mut Options) {
     if options.nodes >= 3 && options.chaos_ms >= 20_000 && !options.only_fast_returns {
         let all = Ill::value_variants();
@@ -65,7 +65,7 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
     }
     match options.ill {
         Some(Ill::LateReads) => options.reads_late = true,
-        // A snapshot that is sent before the next digest would carry the row to others, and make it that of the majority.
+        // Avoid sending snapshots: one sent before the next digest could spread the corrupt row to a majority.
         Some(Ill::Rot) => options.raft.log_tail_bytes = 1 << 30,
         Some(Ill::Upgrade) => options.raft.reads = FIRST_LEVEL,
         _ => {}
@@ -78,7 +78,7 @@ pub(super) async fn strike(world: &World, ill: Ill) {
     let workload = &world.inner.workload;
     acknowledge(world, rng.random_range(30..60)).await;
     if ill != Ill::Upgrade {
-        // By then the nodes have met, and corrections of the clock may be written.
+        // Once the feature level has risen, the nodes have exchanged handshakes and clock corrections can be written.
         level_rises(world).await;
     }
     world.trace().event("ill", node, &[]);
@@ -94,7 +94,7 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             let log = world.inner.nodes.lock()[&node].disk.log.copied();
             workload.back_up(node);
             acknowledge(world, 20).await;
-            // The others ask once a second how far its log goes, and questions get lost.
+            // Let the peers learn this node's last log index. They ask once a second, and requests can be lost.
             sleep(Duration::from_secs(4)).await;
             world.crash(node);
             workload.restore(node);
@@ -257,7 +257,7 @@ async fn change_leaders(world: &World) {
     }
 }
 
-/// Waits until clients were told of `more` writes.
+/// Waits until `more` further writes have been acknowledged to clients.
 async fn acknowledge(world: &World, more: u64) {
     let wanted = world.counters().get("acked") + more;
     for _ in 0..600 {

@@ -1,7 +1,4 @@
-//! Counts of what happened, and the line that a batch of seeds ends with.
-//!
-//! Purpose: show that a green batch was not an empty one.
-//! Callers: every part of the simulation; `main` prints the line.
+//! Counts the events of a simulation. The counts show that passing seeds really exercised the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,20 +23,19 @@ impl Counters {
         }
     }
 
-    /// A count, zero if nothing was added.
+    /// Returns the counter's value, or zero if it was never incremented.
     #[must_use]
     pub fn get(&self, name: &str) -> u64 {
         self.counts.lock().get(name).copied().unwrap_or(0)
     }
 
-    /// Adds all of `other`.
+    /// Adds every count in `other` to these counters.
     pub fn merge(&self, other: &Self) {
         for (name, count) in other.all() {
             self.add(&name, count);
         }
     }
 
-    /// All counts.
     #[must_use]
     pub fn all(&self) -> BTreeMap<String, u64> {
         self.counts.lock().clone()

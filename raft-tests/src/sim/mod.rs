@@ -1,14 +1,12 @@
-//! The simulated world: runtime, network, disk, clock, faults, and the checks that hold everywhere.
+//! Simulates the runtime, network, disks, clocks and faults, and checks the invariants common to all workloads. The
+//! real Raft, log adapter, state machine and leader code of several nodes runs on one thread, in virtual time.
 //!
-//! Purpose: run the real Raft node, log adapter, state machine and leader of several nodes in one thread, in virtual time,
-//! from one seed.
-//! Callers: `workload` (what the cluster is used for), `main` (batches of seeds).
 //! Invariants:
-//! 1. Everything random comes from the seed, through one stream per component ([`seed::Seed`]); nothing here reads a
-//!    clock, a thread's generator or a hash map's order. The same seed gives the same trace hash in any process and
-//!    after any other seed.
-//! 2. A crash drops every task of the node, then keeps what was synced and a random prefix of the rest.
-//! 3. Every loss is silence: a cut or lost message is never answered, so that deadlines are what ends a call.
+//! 1. All randomness comes from the seed, through one stream per component ([`seed::Seed`]). Nothing depends on a real
+//!    clock, a thread-local generator or hash map order. A seed gives the same trace hash in any process, and after any
+//!    other seed.
+//! 2. A crash drops all of the node's tasks, and keeps its synced data plus a random prefix of the rest.
+//! 3. Messages are lost silently, so a request whose message was lost ends only at its deadline.
 
 pub mod chaos;
 pub mod clock;

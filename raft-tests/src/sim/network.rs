@@ -1,11 +1,9 @@
-//! The network between the nodes.
+//! Simulates the network between nodes, with delays, message loss, slow links, and one-way or two-way partitions.
 //!
-//! Purpose: carry peer messages with delay, loss, cuts in one or both directions and slow links.
-//! Callers: nodes through [`PeerTransport`]; [`super::world`] for faults.
 //! Invariants:
-//! 1. Messages of one lane from one node to another arrive in the order they were sent.
-//! 2. What is lost is lost silently: only the caller's deadline ends the call.
-//! 3. A handler runs in its node's present life; its answer reaches only the life that asked.
+//! 1. Messages on the same connection from one node to another arrive in the order they were sent.
+//! 2. Messages are lost silently: only the caller's deadline ends the request.
+//! 3. A handler runs in the receiving node's current process. Its response is dropped if the sender has restarted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,22 +25,22 @@ use super::trace::Trace;
 /// How one direction of a link behaves.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LinkQuality {
-    /// Nothing passes.
+    /// Whether all messages are dropped.
     pub cut: bool,
     /// Shortest and longest delay, in microseconds.
     pub delay_us: (u64, u64),
-    /// Lost messages in a thousand.
+    /// Number of messages lost per thousand.
     pub loss_permille: u32,
 }
 
-/// What a network says when a process has ended ([`PeerTransport::ended`]).
+/// Whether the network reports to peers that a node's process has exited ([`PeerTransport::ended`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ends {
-    /// Nothing: the whole machine went.
+    /// Exits are not reported, as when a whole machine fails.
     Untold,
-    /// That it has ended.
+    /// Exits are reported.
     Told,
-    /// That too, and now and then that a living one has.
+    /// Exits are reported, and running processes are sometimes falsely reported as exited.
     Forged,
 }
 
@@ -58,11 +56,11 @@ struct Inner {
     ends_told: u64,
 }
 
-/// All links.
+/// The simulated network, with the links between all nodes.
 #[derive(Clone)]
 pub struct SimNetwork {
     inner: Arc<Mutex<Inner>>,
-    /// Counts nodes that went.
+    /// Incremented whenever a node stops listening.
     closed: Changes,
     trace: Trace,
 }
@@ -95,17 +93,17 @@ impl SimNetwork {
         inner.links.entry((from, to)).or_insert(usual).cut = cut;
     }
 
-    /// Gives the direction `from` → `to` another quality.
+    /// Sets the link quality for messages from `from` to `to`.
     pub fn set_quality(&self, from: u64, to: u64, quality: LinkQuality) {
         self.inner.lock().links.insert((from, to), quality);
     }
 
-    /// Every link back to its usual quality.
+    /// Restores every link to its usual quality.
     pub fn heal(&self) {
         self.inner.lock().links.clear();
     }
 
-    /// Links back to usual, no losses any more, and no lies.
+    /// Restores every link, and turns off message loss and false exit reports.
     pub fn heal_for_good(&self) {
         let mut inner = self.inner.lock();
         if inner.ends == Ends::Forged {
@@ -115,7 +113,7 @@ impl SimNetwork {
         inner.usual.loss_permille = 0;
     }
 
-    /// Node `node` listens.
+    /// Registers the handler for a node's incoming requests.
     pub fn listen(&self, door: Arc<Door>, handler: Arc<dyn PeerHandler>) {
         self.inner
             .lock()
@@ -123,14 +121,14 @@ impl SimNetwork {
             .insert(door.scope.node, (door, handler));
     }
 
-    /// Node `node` is gone.
+    /// Removes the handler of `node`, whose process has exited.
     pub fn close(&self, node: u64) {
         let old = self.inner.lock().handlers.remove(&node);
         drop(old);
         self.closed.bump();
     }
 
-    /// Messages sent and lost so far, and how often a node was told of another's end.
+    /// Returns the numbers of messages sent, messages lost, and process exits reported to peers.
     #[must_use]
     pub fn counts(&self) -> [(&'static str, u64); 3] {
         let inner = self.inner.lock();
@@ -141,7 +139,7 @@ impl SimNetwork {
         ]
     }
 
-    /// The sending side of a node's life.
+    /// Returns the transport through which a node sends requests until its next crash.
     #[must_use]
     pub fn transport(&self, door: Arc<Door>) -> Arc<dyn PeerTransport> {
         Arc::new(Endpoint {
@@ -179,7 +177,7 @@ impl SimNetwork {
         self.handler(node).map(|(door, _)| door.scope)
     }
 
-    /// Resolves when node `from` is told that the present life of node `to` has ended.
+    /// Resolves when node `from` learns that the current process of node `to` has exited.
     async fn end_told(&self, from: u64, to: u64) {
         loop {
             let before = self.life(to);
@@ -188,7 +186,8 @@ impl SimNetwork {
             if before.is_none() || self.life(to) == before {
                 continue;
             }
-            // The word that a connection closed, then a new call and its refusal.
+            // Detection takes three messages: the connection closes, the peer reconnects, and the connection is
+            // refused.
             for (sender, receiver) in [(to, from), (from, to), (to, from)] {
                 let Some(at) = self.arrival(sender, receiver, Lane::Control) else {
                     return std::future::pending().await;
@@ -201,7 +200,7 @@ impl SimNetwork {
         }
     }
 
-    /// Resolves when node `from` is told that a living node has ended.
+    /// Resolves at a random time, to falsely report that a running node has exited.
     async fn end_forged(&self) {
         loop {
             let pause = self.inner.lock().rng.random_range(1..8_000);
@@ -222,13 +221,13 @@ struct Endpoint {
     door: Arc<Door>,
 }
 
-/// What became of a request at the other end.
+/// The result of delivering a request to a peer.
 enum Outcome {
     Refused,
     Answer(Bytes),
 }
 
-/// Carries one request there and its answer back; silence if either is lost.
+/// Delivers one request and its response. If either is lost, the caller gets no reply.
 async fn carry(
     network: SimNetwork,
     caller: Arc<Door>,
@@ -247,7 +246,7 @@ async fn carry(
     }
     let host = network.handler(to);
     let Some((host, handler)) = host.filter(|(host, _)| caller.reaches(host, meant)) else {
-        // The handshake fails, or a dead process on a living machine refuses the connection.
+        // Either the handshake failed, or the process is down and its machine refuses the connection.
         if network.arrival(to, from, lane).is_some() {
             let _caller_gone = reply.send(Outcome::Refused);
         }
@@ -266,14 +265,14 @@ async fn carry(
         biased;
         answer = done => answer,
         () = reply.closed() => {
-            // The caller hung up: the other side notices after one more trip.
+            // The caller disconnected. The handler is aborted only if the network delivers the disconnect.
             if lane == Lane::Forward && network.arrival(from, to, lane).is_some() {
                 work.abort();
             }
             return;
         }
     };
-    // The node died while it worked: nobody answers.
+    // If the node crashed while handling the request, there is no response.
     let Ok(answer) = answer else {
         return reply.closed().await;
     };
@@ -307,7 +306,7 @@ impl PeerTransport for Endpoint {
         };
         Box::pin(async move {
             let (tx, rx) = oneshot::channel();
-            // The message is on the wire once sent: it travels in the harness's scope, whatever becomes of its sender.
+            // Deliver in the harness's scope, so that a sent message still arrives if its sender crashes.
             drop(spawn_in(
                 Scope::HARNESS,
                 carry(network, caller, (to, meant), lane, request, tx),

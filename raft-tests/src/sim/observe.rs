@@ -1,12 +1,10 @@
-//! The checks that hold for any workload.
+//! Checks Raft's safety properties for every workload. It compares each applied or acknowledged entry with the entry
+//! that was first applied at that index.
 //!
-//! Purpose: compare what every node applies with what was first applied at that index, and every acknowledged entry with
-//! what the nodes hold in the end.
-//! Callers: [`super::world`] wraps each machine; workloads report acknowledgements.
 //! Invariants checked:
-//! 1. Agreement: at one index every node, in every life, applies the same entry (term, leader, content).
-//! 2. Order: a life applies consecutive indexes, or jumps forward by an installed image.
-//! 3. Durability: an acknowledged entry is what was applied at its index.
+//! 1. Agreement: all nodes apply the same entry (term, leader and content) at an index, even across restarts.
+//! 2. Order: between restarts, a node applies consecutive indexes, unless it skips ahead by installing a snapshot.
+//! 3. Durability: an acknowledged entry is the entry that was applied at its index.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +30,7 @@ struct Inner {
     term: u64,
 }
 
-/// Everything seen so far.
+/// Records the applied entries, acknowledged entries and invariant violations of a run.
 #[derive(Clone)]
 pub struct Observer {
     inner: Arc<Mutex<Inner>>,
@@ -40,7 +38,7 @@ pub struct Observer {
     counters: Counters,
 }
 
-/// Identifies content at a position.
+/// Hashes a log entry's position and content.
 #[must_use]
 pub fn entry_hash(position: &Position, payload: &LogBody) -> u64 {
     let (kind, bytes): (u64, &[u8]) = match payload {
@@ -56,7 +54,6 @@ pub fn entry_hash(position: &Position, payload: &LogBody) -> u64 {
 }
 
 impl Observer {
-    /// Nothing seen yet.
     #[must_use]
     pub fn new(trace: Trace, counters: Counters) -> Self {
         Self {
@@ -66,7 +63,7 @@ impl Observer {
         }
     }
 
-    /// Records a broken rule. The run goes on, so that more may be seen, and fails in the end.
+    /// Records an invariant violation. The run continues, to find further violations, and fails at the end.
     pub fn violation(&self, what: String) {
         self.trace.event("violation", 0, &[]);
         let at = self.trace.now_ms();
@@ -76,7 +73,7 @@ impl Observer {
             .push(format!("{at} ms: {what}"));
     }
 
-    /// A client was told that `payload` is committed at `position`.
+    /// Records that a client was told that `payload` is committed at `position`.
     pub fn acknowledged(&self, position: &Position, payload: &Bytes) {
         let hash = entry_hash(position, &LogBody::Batch(payload.clone()));
         self.trace.event("ack", 0, &[position.index, hash]);
@@ -146,7 +143,7 @@ impl Observer {
     }
 }
 
-/// A machine that tells the observer what it applies.
+/// Wraps a state machine, and reports each applied entry to the observer.
 pub struct Observed {
     inner: Arc<dyn Machine>,
     observer: Observer,
@@ -155,7 +152,7 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// Wraps `inner` for one life.
+    /// Wraps `inner` for the node process identified by `scope`.
     #[must_use]
     pub fn new(inner: Arc<dyn Machine>, observer: Observer, scope: Scope) -> Self {
         let next = inner.applied().position.map(|p| p.index + 1);

@@ -1,7 +1,5 @@
-//! What a run looks like, drawn from its seed.
-//!
-//! Purpose: swarm testing: sizes, time-outs, rates and bounds differ from seed to seed; each can be fixed by hand.
-//! Callers: `main`, [`super::run`].
+//! Derives a run's options from its seed. Sizes, timeouts, rates and limits vary between seeds (swarm testing), and
+//! [`Overrides`] sets fixed values.
 
 use punctual_raft::RaftSettings;
 use rand::RngExt;
@@ -10,12 +8,12 @@ use super::ills::Ill;
 use super::network::{Ends, LinkQuality};
 use super::seed::Seed;
 
-/// Everything that shapes a run besides its seed.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Voters at the start: 1, 3 or 5.
     pub nodes: u64,
-    /// Virtual milliseconds under faults.
+    /// Duration of the fault injection phase, in virtual milliseconds.
     pub chaos_ms: u64,
     /// Virtual milliseconds that recovery may take after the last fault.
     pub recovery_ms: u64,
@@ -25,51 +23,52 @@ pub struct Options {
     pub raft: RaftSettings,
     /// Usual quality of every link.
     pub link: LinkQuality,
-    /// What it says when a process has ended.
+    /// Whether the network reports a process's exit to its peers.
     pub ends: Ends,
     /// Usual sync time, in microseconds.
     pub sync_us: (u64, u64),
     /// How many clients a workload should run.
     pub clients: u64,
-    /// Clients go on until so many writes were acknowledged.
+    /// Minimum number of acknowledged writes before the clients stop.
     pub acked_min: u64,
-    /// See [`super::short`].
+    /// Whether this is a short run. See [`super::short_runs`].
     pub short: bool,
-    /// The log acknowledges before it syncs (a planted bug).
+    /// Makes the log acknowledge writes before syncing them: a deliberate bug that the checks must find.
     pub acknowledge_early: bool,
-    /// Only slow a leader's disk, crash it and bring it back at once (what the planted bugs need).
+    /// Injects only one kind of fault: slow the leader's disk, crash the leader and restart it at once. This exposes
+    /// the deliberate bugs.
     pub only_fast_returns: bool,
-    /// Takes the place of the drawn faults.
+    /// A fault scenario to run instead of the random faults.
     pub ill: Option<Ill>,
-    /// Some background reads deliver long after they have read.
+    /// Whether to delay the results of background reads, sometimes by seconds.
     pub reads_late: bool,
     /// Keep the trace as text.
     pub verbose: bool,
 }
 
-/// What the caller of a batch fixes for all seeds.
+/// Options that are fixed for all seeds, instead of being chosen at random.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// Number of voters.
     pub nodes: Option<u64>,
-    /// Virtual milliseconds under faults.
+    /// Duration of the fault injection phase, in virtual milliseconds.
     pub chaos_ms: Option<u64>,
-    /// See [`super::short`].
+    /// Whether to use short runs. See [`super::short_runs`].
     pub short: bool,
-    /// `RaftSettings::leader_restore`.
+    /// Lets a restarted leader resume its term: a deliberate bug. See `RaftSettings::leader_restore`.
     pub leader_restore: bool,
     /// See [`Options::acknowledge_early`].
     pub acknowledge_early: bool,
     /// See [`Options::only_fast_returns`].
     pub only_fast_returns: bool,
-    /// See [`Options::ill`].
+    /// A fault scenario to run instead of the random faults.
     pub ill: Option<Ill>,
     /// See [`Options::verbose`].
     pub verbose: bool,
 }
 
 impl Options {
-    /// Draws the options of `seed`.
+    /// Generates the options for `seed`, and applies the overrides.
     #[must_use]
     pub fn draw(seed: Seed, over: &Overrides) -> Self {
         let rng = &mut seed.stream("options", 0);
@@ -78,7 +77,8 @@ impl Options {
             0..=7 => 3,
             _ => 5,
         };
-        // The real heartbeat for a share of the seeds; the slow one makes more seeds fit into a minute.
+        // A quarter of the seeds use the real heartbeat interval. The rest use a longer one, which is faster to
+        // simulate.
         let slow = rng.random_range(0..4) > 0;
         let (heartbeat, min, max) = if slow {
             (200, 1_000, 1_600)
@@ -109,7 +109,7 @@ impl Options {
             rng.random_range(0..20)
         };
         let ends = match seed.stream("ends", 0).random_range(0..4) {
-            // A leader that returns before anybody stands for election needs a network that does not tell.
+            // The leader must restart before an election begins, so its peers must not learn of the crash.
             _ if over.only_fast_returns => Ends::Untold,
             0 => Ends::Untold,
             1 => Ends::Forged,

@@ -1,8 +1,7 @@
-//! One run: start, faults, recovery, checks.
+//! Runs one seed: starts the nodes, injects faults, waits for recovery, and returns the checks' results as a
+//! [`SeedReport`].
 //!
-//! Purpose: turn a seed into a [`SeedReport`].
-//! Callers: `main`, tests.
-//! Invariants: the run leaves nothing behind on its thread, so that the next seed does not depend on it.
+//! Invariant: a run leaves no state on its thread, so it cannot affect the next seed.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Once};
@@ -21,14 +20,14 @@ use super::seed::Seed;
 use super::trace::Trace;
 use super::world::{Workload, World};
 
-/// What one seed led to.
+/// The result of running one seed.
 pub struct SeedReport {
     pub seed: u64,
-    /// Hash of everything that happened and of the order of polls.
+    /// Hash of all traced events and of the order in which tasks were polled.
     pub hash: u64,
-    /// Broken rules; empty for a good run.
+    /// Invariant violations. Empty if the run passed.
     pub violations: Vec<String>,
-    /// What happened, in numbers.
+    /// Counts of the run's events, such as faults and writes.
     pub counters: Counters,
     /// The trace as text, if asked for.
     pub lines: Vec<String>,
@@ -85,7 +84,7 @@ pub fn run_seed(seed: Seed, overrides: &Overrides, make: MakeWorkload<'_>) -> Se
     }
     counters.add("virtual_ms", world.trace().now_ms_at_end());
     let lines = world.trace().lines();
-    // Nodes first: dropping them may still wake tasks of this runtime.
+    // Drop the nodes before the runtime, because dropping them may still wake its tasks.
     for node in world.running() {
         world.crash(node);
     }

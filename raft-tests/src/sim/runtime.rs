@@ -1,11 +1,9 @@
-//! The seeded runtime.
+//! Implements openraft's [`AsyncRuntime`] and Punctual's [`Runtime`] deterministically, on one tokio thread with paused
+//! time. Every task belongs to a simulated node process, so that a crash can abort all of its tasks.
 //!
-//! Purpose: openraft's [`AsyncRuntime`] and our [`Runtime`] facade on one paused tokio thread, with every task belonging
-//! to a node so that a crash can end them all.
-//! Callers: the Raft library, the node's own code, [`super::world`].
 //! Invariants:
-//! 1. A task runs in the scope of its node and life; what it spawns inherits both.
-//! 2. Nothing of a dead life is ever polled again, and nothing can be spawned into it.
+//! 1. A task runs in the scope of its process, and the tasks that it spawns inherit that scope.
+//! 2. After a process crashes, its tasks are never polled again, and no task can be spawned into it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,17 +27,18 @@ use super::seed::Seed;
 use super::trace::Trace;
 use super::watch::SimWatch;
 
-/// A node in one of its lives. `(0, 0)` is the harness.
+/// Identifies the simulated process that owns a task: a node, from one start until its next crash. `(0, 0)` is the
+/// harness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
     /// Node id.
     pub node: u64,
-    /// Counts starts.
+    /// Number of times that the node has started.
     pub life: u64,
 }
 
 impl Scope {
-    /// The harness itself.
+    /// The scope of the test harness's own tasks.
     pub const HARNESS: Self = Self { node: 0, life: 0 };
 }
 
@@ -48,9 +47,9 @@ struct Local {
     trace: Trace,
     scope: Scope,
     streams: BTreeMap<Scope, SmallRng>,
-    /// Abort switches of every task of a living scope.
+    /// The abort handles of each running scope's tasks.
     living: BTreeMap<Scope, Vec<tokio::task::AbortHandle>>,
-    /// Scopes that stand still, with the tasks that wanted to run.
+    /// The paused scopes, each with the tasks to wake when it resumes.
     paused: BTreeMap<Scope, Vec<Waker>>,
     tasks: u64,
     wakes: SmallRng,
@@ -70,7 +69,7 @@ fn with<T>(f: impl FnOnce(&mut Local) -> T) -> T {
     })
 }
 
-/// Prepares this thread for a run. Ends with [`leave`].
+/// Prepares this thread for a run. Call [`leave`] afterwards.
 pub fn enter(seed: Seed, trace: Trace) {
     let local = Local {
         seed,
@@ -85,18 +84,18 @@ pub fn enter(seed: Seed, trace: Trace) {
     LOCAL.with(|slot| *slot.borrow_mut() = Some(local));
 }
 
-/// Forgets the run.
+/// Clears this thread's simulation state.
 pub fn leave() {
     let old = LOCAL.with(|slot| slot.borrow_mut().take());
     drop(old);
 }
 
-/// Opens a life, so that tasks can be spawned into it.
+/// Registers a new scope, so that tasks can be spawned into it.
 pub fn begin_life(scope: Scope) {
     with(|l| l.living.insert(scope, Vec::new()));
 }
 
-/// Ends a life: every task of it is dropped before it is polled again.
+/// Ends a scope. Its tasks are dropped without being polled again.
 pub fn end_life(scope: Scope) {
     let tasks = with(|l| {
         l.paused.remove(&scope);
@@ -108,13 +107,13 @@ pub fn end_life(scope: Scope) {
     }
 }
 
-/// Whether a life goes on.
+/// Whether the scope has begun and not yet ended.
 #[must_use]
 pub fn is_living(scope: Scope) -> bool {
     with(|l| l.living.contains_key(&scope))
 }
 
-/// Makes a scope stand still, as a stopped process does, until [`resume`].
+/// Suspends a scope's tasks until [`resume`], as SIGSTOP suspends a process.
 pub fn pause(scope: Scope) {
     with(|l| {
         if l.living.contains_key(&scope) {
@@ -123,7 +122,7 @@ pub fn pause(scope: Scope) {
     });
 }
 
-/// Lets a scope go on.
+/// Resumes a paused scope's tasks.
 pub fn resume(scope: Scope) {
     let waiting = with(|l| l.paused.remove(&scope)).unwrap_or_default();
     for waker in waiting {
@@ -131,12 +130,12 @@ pub fn resume(scope: Scope) {
     }
 }
 
-/// Shuffles by the run's own stream (in place of an order that real threads would give).
+/// Shuffles `items` with the run's seeded generator, to imitate the unpredictable order of real threads.
 pub fn shuffle<T>(items: &mut [T]) {
     if items.len() < 2 {
         return;
     }
-    // Outside a run (tests of the channel alone) the order stays.
+    // Outside a run, as in unit tests of the watch channel, the order is unchanged.
     LOCAL.with(|local| {
         if let Ok(mut local) = local.try_borrow_mut()
             && let Some(local) = local.as_mut()
@@ -322,7 +321,7 @@ impl NodeRuntime for SimRuntime {
     }
 }
 
-/// The next number of `scope`'s own stream.
+/// Returns the next number from `scope`'s seeded random generator.
 pub fn random_u64(scope: Scope) -> u64 {
     with(|l| {
         let seed = l.seed;
@@ -334,14 +333,14 @@ pub fn random_u64(scope: Scope) -> u64 {
     })
 }
 
-/// The facade that a node in one of its lives is given.
+/// The [`Runtime`] given to one simulated node process.
 #[derive(Clone)]
 pub struct NodeRt {
-    /// Whose tasks these are.
+    /// The scope that owns the spawned tasks.
     pub scope: Scope,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// Some background reads deliver long after they have read.
+    /// Whether to delay the results of background reads, sometimes by seconds.
     pub reads_late: bool,
 }
 

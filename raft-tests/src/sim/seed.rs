@@ -1,7 +1,5 @@
-//! Streams of randomness from one seed.
-//!
-//! Purpose: each component draws from its own stream, so that a change in one does not shift all others.
-//! Callers: every part of the simulation.
+//! Derives independent random number streams from one seed. Each component has its own stream, so that a change in one
+//! component does not alter the others' numbers.
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -12,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The stream named `name`; `number` tells several of a kind apart.
+    /// Returns the random number stream called `name`. `number` distinguishes streams with the same name.
     #[must_use]
     pub fn stream(self, name: &str, number: u64) -> SmallRng {
         let named = xxh3_64_with_seed(name.as_bytes(), self.0);

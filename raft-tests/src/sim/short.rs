@@ -1,9 +1,8 @@
-//! Short seeds: few writes, and faults in quick succession.
+//! Implements short runs, which have few writes and faults in quick succession. Writes dominate a run's cost, and
+//! overlapping faults reveal bugs, so short runs test more faults in the same CPU time.
 //!
-//! Purpose: a seed costs what it writes, and bugs hide where faults meet, so these try more faults for the same processor time.
-//! Callers: [`super::run`].
-//! Invariant: none is vacuous. Writes are acknowledged before the first fault and after the last, [`FAULTS`] find their target, and
-//! one of them crashes the leader.
+//! Invariant: in every run, writes are acknowledged before the first fault and after the last, [`FAULTS`] faults are
+//! injected, and one of them crashes the leader.
 
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use super::world::World;
 
 const FAULTS: u64 = 6;
 
-/// Elections and snapshots must fit between faults that are a few writes apart.
+/// Lowers timeouts and sizes, so that elections and snapshots fit between faults that are only a few writes apart.
 pub(super) fn shorten(options: &mut Options) {
     options.chaos_ms = 0;
     options.acked_min = 20;
@@ -39,7 +38,7 @@ pub(super) async fn strike(world: &World) {
     let mut drawn = plan(world.inner.seed, &long).into_iter();
     let leaders_turn = rng.random_range(0..FAULTS);
     while let hit @ ..FAULTS = world.counters().get("faults") {
-        // The other faults come whether the cluster has got over the last one or not.
+        // Only some faults wait for the cluster to recover from the previous fault.
         if hit == 0 || hit == leaders_turn || rng.random_range(0..3) == 0 {
             next_write(world).await;
         }
@@ -61,7 +60,7 @@ pub(super) async fn strike(world: &World) {
     next_write(world).await;
 }
 
-/// Faults end by themselves, so a write must get through soon.
+/// Waits for the next acknowledged write. All faults are temporary, so a timeout is a violation.
 async fn next_write(world: &World) {
     let before = world.counters().get("acked");
     for _ in 0..world.options().recovery_ms / 20 {

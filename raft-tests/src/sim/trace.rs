@@ -1,9 +1,7 @@
-//! What happened, as a hash and, on request, as text.
+//! Records a run's events as a hash, for comparing two runs of a seed, and optionally as text, for debugging.
 //!
-//! Purpose: compare two runs of one seed, and read one that failed.
-//! Callers: every part of the simulation.
-//! Invariants: only values that follow from the seed enter: virtual milliseconds, ids, indexes, hashes of content. Never
-//! `Debug` output of library types, addresses or real time.
+//! Invariant: the trace contains only values determined by the seed: virtual times, ids, indexes and content hashes. It
+//! never contains `Debug` output of library types, addresses or real time.
 
 use std::sync::Arc;
 
@@ -18,7 +16,7 @@ struct Inner {
     ended_ms: Option<u64>,
 }
 
-/// The shared record of one run.
+/// The event trace of one run. Clones share it.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<Inner>>,
@@ -46,7 +44,7 @@ impl Trace {
         u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Notes the end of the run; the virtual clock is gone with its runtime.
+    /// Records the run's end time, because the virtual clock cannot be read after the runtime is dropped.
     pub fn stop(&self) {
         let now = self.now_ms();
         self.inner.lock().ended_ms = Some(now);
@@ -58,7 +56,7 @@ impl Trace {
         self.inner.lock().ended_ms.unwrap_or(0)
     }
 
-    /// Adds an event: what, where (0: the harness), and numbers that describe it.
+    /// Records an event with its name, its node (0 for the harness), and numbers that describe it.
     pub fn event(&self, what: &str, node: u64, numbers: &[u64]) {
         let now = self.now_ms();
         let mut inner = self.inner.lock();

@@ -1,8 +1,7 @@
-//! A watch channel that wakes in an order drawn from the seed.
+//! Implements a watch channel that wakes receivers in an order determined by the seed. Tokio's channel uses an unseeded
+//! random number, which would make runs differ.
 //!
-//! Purpose: tokio's own spreads its waiters by an unseeded random number, which makes runs differ.
-//! Callers: [`super::runtime`].
-//! Invariants: no waiter misses a change that came after its last look.
+//! Invariant: a receiver never misses a change made after the last value that it saw.
 
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -41,7 +40,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// The family of channels.
+/// The simulation's implementation of openraft's `Watch` trait.
 pub struct SimWatch;
 
 /// Sending side.
@@ -53,7 +52,7 @@ pub struct SimReceiver<T> {
     seen: u64,
 }
 
-/// A look at the value.
+/// A read guard for the channel's current value.
 pub struct SimRef<'a, T>(RwLockReadGuard<'a, T>);
 
 impl<T> std::ops::Deref for SimRef<'_, T> {

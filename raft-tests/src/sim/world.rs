@@ -1,8 +1,7 @@
-//! The cluster: nodes that start, crash, return, are replaced; and what a workload may do with them.
+//! Holds the simulated cluster, and starts, crashes and destroys its nodes. It also defines the interface between the
+//! cluster and a workload.
 //!
-//! Purpose: hold everything that outlives a node's life, and give workloads a small interface.
-//! Callers: [`super::run`], workloads.
-//! Invariants: a node's disk and clock survive its crashes; its tasks, handles and unsynced writes do not.
+//! Invariant: a node's disk and clock survive its crashes. Its tasks, handles and unsynced writes do not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,66 +36,68 @@ use super::runtime::{
 use super::seed::Seed;
 use super::trace::Trace;
 
-/// What the cluster is used for. One value serves one run; its parts for each node survive crashes inside it.
+/// The state machine, clients and final checks of a simulation. One instance serves one run, and keeps each node's
+/// store across crashes.
 pub trait Workload: Send + Sync + 'static {
-    /// Opens the state machine of a node on that node's own store, at every start. The store must lose in [`Self::crash`]
-    /// what was not flushed.
+    /// Opens a node's state machine on that node's store. It is called at every start. The store must lose unflushed
+    /// writes in [`Self::crash`].
     ///
     /// # Errors
-    /// Counted as a violation.
+    /// Any error counts as a violation.
     fn open(&self, node: &NodeContext) -> Result<Arc<dyn Machine>, Fault>;
 
-    /// The node lost power: keep a random prefix (from `rng`) of what its store had not flushed.
+    /// Simulates a power loss: the node's store keeps only a random prefix of its unflushed writes.
     fn crash(&self, node: u64, rng: &mut SmallRng);
 
-    /// The node's store is gone for ever.
+    /// Deletes the node's store permanently.
     fn wipe(&self, node: u64);
 
-    /// Whether it has the next four methods, which [ills](super::ills) need.
+    /// Whether the workload implements the next four methods, which [fault scenarios](super::fault_scenarios) need.
     fn bears_ills(&self) -> bool {
         false
     }
 
-    /// The number that the cluster drew when it raised its feature level, as a running node knows it; 0: none yet.
+    /// The cluster id known to a running node, or 0 if it has none yet. The id is generated when the feature level is
+    /// raised.
     fn cluster_id(&self, _node: u64) -> u64 {
         0
     }
 
-    /// Changes the node's store behind its back.
+    /// Corrupts the node's store with a write that bypasses the log.
     fn rot(&self, _node: u64) {}
 
-    /// Keeps a copy of what is durable in the node's store.
+    /// Saves a copy of the durable data in the node's store.
     fn back_up(&self, _node: u64) {}
 
-    /// Puts that copy in the place of the store of a node that does not run.
+    /// Replaces a stopped node's store with the copy saved by [`Self::back_up`].
     fn restore(&self, _node: u64) {}
 
-    /// Runs on the node beside Raft for the whole life (a leader loop); ends with it. Must not return early.
+    /// Returns a task, such as the leader loop, that runs on the node until it crashes. The task must not return early.
     fn node_task(&self, node: NodeContext) -> Option<BoxFuture<'static, ()>>;
 
-    /// Answers what other nodes forward to this one, if the workload forwards anything.
+    /// Returns the handler for requests forwarded by other nodes, if the workload forwards any.
     fn forwards(&self, node: &NodeContext) -> Option<Arc<dyn ForwardHandler>>;
 
-    /// The clients: runs outside the nodes from the start; should end soon after [`World::is_chaos_over`].
+    /// Returns the task that runs the clients, outside any node. It should end soon after [`World::is_chaos_over`]
+    /// becomes true.
     fn clients(&self, world: World) -> BoxFuture<'static, ()>;
 
-    /// After recovery: what is wrong, in words. Every node runs and has applied the same.
+    /// Describes each violation found after recovery. By then, all nodes are running and have applied the same entries.
     fn check(&self, world: World) -> BoxFuture<'static, Vec<String>>;
 }
 
-/// A node in one of its lives, as a workload sees it.
+/// A workload's handle to one node, valid until that node crashes.
 #[derive(Clone)]
 pub struct NodeContext {
-    /// Which node and life.
+    /// Identifies the node and its current process.
     pub scope: Scope,
-    /// The whole world.
     pub world: World,
-    /// Tasks, clock and randomness of this life. Spawn through it, so that a crash ends the task.
+    /// The process's tasks, clock and randomness. Spawn tasks through it, so that a crash ends them.
     pub rt: Arc<dyn Runtime>,
 }
 
 impl NodeContext {
-    /// This life's Raft, once it is started; `None` before, and for a life that has ended.
+    /// Returns this process's Raft node, or `None` before it has started or after it has crashed.
     #[must_use]
     pub fn raft(&self) -> Option<RaftNode<SimRuntime>> {
         let nodes = self.world.inner.nodes.lock();
@@ -117,15 +118,15 @@ pub(super) struct Slot {
     pub(super) clock: SimClock,
     life: u64,
     pub(super) births: Arc<Births>,
-    /// What its next life finds.
+    /// The node's saved record of its peers' log positions, which it reads at its next start.
     pub(super) remembered: Remembered,
-    /// The feature level of its build.
+    /// The highest feature level that the node's build can read.
     pub(super) reads: u16,
-    /// An injected disk error excuses the next stop.
+    /// Set when a disk error is injected, so that the node's next stop is not a violation.
     pub(super) may_stop: bool,
-    /// It is ill: when it stops with these words, it is destroyed.
+    /// The error text with which a fault scenario expects the node to stop. The node is then destroyed.
     pub(super) must_stop: Option<&'static str>,
-    /// Wiped: never starts again.
+    /// Whether the node's disk was destroyed, so that the node never starts again.
     pub(super) gone: bool,
     pub(super) running: Option<Running>,
 }
@@ -146,13 +147,13 @@ pub(super) struct Inner {
     start: tokio::time::Instant,
 }
 
-/// The shared world of one run.
+/// A shared handle to the simulated cluster of one run.
 #[derive(Clone)]
 pub struct World {
     pub(super) inner: Arc<Inner>,
 }
 
-/// Addresses mean nothing here; they only have to differ.
+/// Returns a unique placeholder address for a node.
 pub(super) fn address(node: u64) -> NodeAddress {
     NodeAddress {
         peer: format!("node-{node}"),
@@ -214,7 +215,7 @@ impl World {
         self.inner.seed.stream(name, number)
     }
 
-    /// Counts for the ledger.
+    /// The event counters for the run's summary.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.inner.counters
@@ -242,13 +243,13 @@ impl World {
         self.inner.chaos_over.store(true, Ordering::SeqCst);
     }
 
-    /// The true time.
+    /// The simulated time, unaffected by any node's clock faults.
     #[must_use]
     pub fn truth(&self) -> Timestamp {
         SimClock::new(self.inner.start).truth()
     }
 
-    /// The lowest feature level that a node reads.
+    /// The highest feature level that every node can read.
     #[must_use]
     pub fn oldest_build(&self) -> u16 {
         let nodes = self.inner.nodes.lock();
@@ -291,7 +292,7 @@ impl World {
         Some(Arc::clone(&running.machine))
     }
 
-    /// The node that says it leads, in the highest term.
+    /// The node that reports being leader. If several do, returns the one with the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         let mut best = None;
@@ -306,7 +307,7 @@ impl World {
         best.map(|(_, id)| id)
     }
 
-    /// Spawns outside every node.
+    /// Spawns a harness task, which node crashes do not affect.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         drop(spawn_in(Scope::HARNESS, task));
     }
@@ -352,7 +353,7 @@ impl World {
         (settings, std::mem::take(&mut slot.remembered))
     }
 
-    /// Starts a node that does not run. Does nothing if it runs or is gone.
+    /// Starts a node. Does nothing if it is already running or was destroyed.
     pub async fn start(&self, id: u64) {
         let Some((scope, disk, clock)) = self.open_life(id) else {
             return;
@@ -433,12 +434,13 @@ impl World {
         }
     }
 
-    /// What happens when Raft stops by itself: excused after a disk error, else a violation; the node is restarted.
+    /// Returns the hook that restarts the node when Raft stops with an error. The stop is a violation unless an
+    /// injected fault explains it.
     pub(super) fn stop_hook(&self, scope: Scope) -> punctual_raft::StopHook {
         let world = self.clone();
         Arc::new(move |why: &Fault| {
             if !is_living(scope) {
-                // What is dropped after a power loss may still see that its log is gone. Nobody is there to stop.
+                // Tasks that are dropped after a crash may report that their log is gone. The node has already stopped.
                 return;
             }
             world.inner.trace.event("stopped", scope.node, &[]);
@@ -476,7 +478,7 @@ impl World {
         }
     }
 
-    /// Power loss. `false` if the node did not run.
+    /// Simulates a power loss. Returns `false` if the node was not running.
     pub fn crash(&self, id: u64) -> bool {
         let (running, disk) = {
             let mut nodes = self.inner.nodes.lock();
@@ -495,12 +497,12 @@ impl World {
         disk.crash();
         let rng = &mut *self.inner.rng.lock();
         self.inner.workload.crash(id, rng);
-        // Its last handle goes with the lock of `nodes` released: dropping it may run code of the node.
+        // Dropping the last handle may run the node's code, so the `nodes` lock must not be held here.
         drop(running);
         true
     }
 
-    /// Power loss, then the disk is destroyed.
+    /// Crashes the node and destroys its disk.
     pub(super) fn destroy(&self, id: u64) {
         self.crash(id);
         if let Some(slot) = self.inner.nodes.lock().get_mut(&id) {

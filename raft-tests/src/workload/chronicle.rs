@@ -1,9 +1,9 @@
-//! A small workload for Raft alone: clients write, every node keeps a chain over what it applied.
+//! Tests Raft without the scheduler: clients write, and every node keeps a hash chain of the entries that it applied.
+//! This minimal state machine reveals lost, duplicated, reordered or diverging entries. On the command line, the
+//! workload is called `chronicle`.
 //!
-//! Purpose: find lost, doubled, reordered or diverging entries, with a state machine small enough to be right.
-//! Callers: `main`.
-//! Invariants checked besides those of [`crate::sim::observe`]: chains are equal on all nodes in the end; a linearizable
-//! read sees every write acknowledged before it began.
+//! Invariants checked, in addition to those of [`crate::sim::safety_checks`]: all nodes end with the same hash, and a
+//! linearizable read sees every write that was acknowledged before it began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::sim::observe::entry_hash;
 use crate::sim::{NodeContext, Workload, World};
 
-/// Rows kept, so that images have some size and deletions happen.
+/// Number of recent rows to keep, so that snapshots have content and deletions are tested.
 const ROWS: u64 = 200;
 /// Writes between two flushes.
 const FLUSH_EVERY: u64 = 40;
@@ -34,7 +34,7 @@ const FLUSH_EVERY: u64 = 40;
 const HEAD: &[u8] = b"head";
 const MEMBERS: &[u8] = b"members";
 
-/// How far the chain goes and its value.
+/// The last applied log position, and the hash of all entries up to it.
 #[derive(Clone, Copy, Default)]
 struct Head {
     position: Option<Position>,
@@ -259,7 +259,7 @@ fn compare(chains: &[(u64, Result<Head, Fault>)]) -> Vec<String> {
     wrong
 }
 
-/// One client: writes to whoever leads, one after another.
+/// Runs one client, which sends one write at a time to the current leader.
 async fn write_on(world: World, client: u64) {
     let mut rng = world.rng("client", client);
     let mut number = 0u64;
@@ -299,7 +299,7 @@ async fn write(world: &World, payload: Bytes) {
     }
 }
 
-/// Reads through a barrier on changing nodes: the barrier must cover what was acknowledged before.
+/// Runs read barriers on random nodes, and checks that each covers all previously acknowledged writes.
 async fn read_on(world: World) {
     let mut rng = world.rng("reader", 0);
     while !world.is_chaos_over() {
@@ -320,7 +320,7 @@ async fn read_on(world: World) {
         };
         world.counters().add("barriers", 1);
         world.trace().event("barrier", node, &[index]);
-        // Crashed meanwhile: the reader of a dead process gets no answer.
+        // Skip the check if the node has crashed meanwhile, because a real client would get no response.
         let same = |now: Arc<dyn Machine>| Arc::ptr_eq(&now, &machine);
         if !world.machine(node).is_some_and(same) {
             continue;

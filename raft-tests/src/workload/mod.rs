@@ -1,9 +1,7 @@
-//! What the simulated cluster is used for.
+//! Lists the workloads that can run on the simulated cluster. Each implements [`crate::sim::Workload`].
 //!
-//! Purpose: one file per workload, each an implementation of [`crate::sim::Workload`], and the list of them.
-//! Callers: `main`.
-//! To add one: implement the trait (open a machine on a store that survives crashes, a task for each life of a node,
-//! clients, a final check), add it to [`Kind`], and name in [`Kind::required`] what a batch must have seen.
+//! To add one, implement the trait, add a variant to [`WorkloadKind`], and list the events that its seeds must cover in
+//! [`WorkloadKind::required`].
 
 use std::sync::Arc;
 
@@ -45,7 +43,7 @@ impl Kind {
         }
     }
 
-    /// Counts that must not be zero after a batch of at least a hundred seeds, or it proves nothing.
+    /// The counters that must be non-zero after 100 or more seeds, to show that the seeds covered these events.
     #[must_use]
     pub fn required(self) -> &'static [&'static str] {
         match self {

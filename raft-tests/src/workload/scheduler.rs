@@ -1,17 +1,17 @@
-//! The whole scheduler under faults: real state machine, leader loop, schedules, submissions and workers.
+//! Tests the whole scheduler under faults, with the real state machine and leader loop. `clients` simulates users and
+//! workers, and `entry_checker` checks each applied log entry.
 //!
-//! Purpose: check the promises of the product on top of those of Raft. Callers: `main`.
-//! Parts: `clients` (what people and workers do), `witness` (what goes through the log, and the rules it must keep).
-//! Invariants checked besides those of [`crate::sim::observe`]:
-//! 1. An occurrence is created once; created and skipped ones add up to what the calendar names.
-//! 2. An execution has one live lease at a time, its tokens grow, and none ends by deadline before its deadline.
-//! 3. A completion is accepted under one token only; a stale one is refused.
-//! 4. An acknowledged submission exists in the end and is final once the workers had time.
-//! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
-//! 6. Nothing comes early or late by the true time, and nothing is written that a node cannot read (`truth`).
-//! 7. What is ready is not passed over while workers ask (`stranded`).
+//! Invariants checked, in addition to those of [`crate::sim::safety_checks`]:
+//! 1. Each occurrence is created only once. Created and skipped occurrences add up to the number that the rule yields.
+//! 2. An execution has at most one live lease, its fencing tokens increase, and no lease expires before its deadline.
+//! 3. A completion is accepted under only one fencing token. A stale token is rejected.
+//! 4. Every acknowledged submission still exists at the end, and reaches a final state once the workers have had time.
+//! 5. Every node's state passes `store verify` and equals the other nodes' state. Their digests also match during the
+//!    run.
+//! 6. Nothing happens early or late by the true time, and every node can read every entry (`ground_truth`).
+//! 7. Ready executions are not left waiting while workers ask for work (`starvation`).
 //!
-//! The `groups` workload has other clients, and the invariants of `groups` in place of 1, 4 and 7.
+//! The `groups` workload has different clients, and replaces 1, 4 and 7 with the invariants in `groups`.
 
 mod clients;
 mod groups;
@@ -53,14 +53,14 @@ use witness::Witness;
 /// Entries between two flushes.
 const FLUSH_EVERY: u64 = 60;
 
-/// A node in its present life.
+/// The replica and leader loop of a running node.
 #[derive(Clone)]
 struct Member {
     replica: Arc<Replica>,
     leader: Option<Arc<Leader>>,
 }
 
-/// What outlives every node.
+/// The workload's state, which survives node crashes.
 #[derive(Default)]
 struct Shared {
     stores: Mutex<BTreeMap<u64, Arc<MemStore>>>,
@@ -68,18 +68,18 @@ struct Shared {
     members: Mutex<BTreeMap<u64, Member>>,
     witness: Witness,
     stranded: stranded::Stranded,
-    /// The first digest of each place.
+    /// The first digest that any node reported for each log index and digest scope.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: Promises,
     batches: Mutex<groups::Acknowledged>,
-    /// The node whose store was changed behind its back; 0: none.
+    /// The id of the node whose store is deliberately corrupted, or 0 for none.
     rotten: AtomicU64,
 }
 
 #[derive(Clone, Default)]
 pub struct SchedulerWorkload {
     shared: Arc<Shared>,
-    /// Its clients use chains, batches and runs on every host.
+    /// Whether the clients use chains, batches and runs on every host.
     has_groups: bool,
 }
 
@@ -271,7 +271,7 @@ fn image(view: &dyn View) -> Result<u64, Fault> {
     Ok(hash)
 }
 
-/// Names of the schedules that nobody edits: their occurrences must add up.
+/// The name of the n-th steady schedule. These are never edited, so their occurrence counts can be checked.
 fn steady(n: u64) -> String {
     format!("steady-{n}")
 }
@@ -279,7 +279,7 @@ fn steady(n: u64) -> String {
 /// How many steady schedules there are.
 const STEADY: u64 = 3;
 
-/// Steady schedules whose created and skipped occurrences are not those that the calendar names.
+/// Reports each steady schedule whose created and skipped occurrences do not add up to the number that its rule yields.
 fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
     let mut wrong = Vec::new();
     for n in 0..STEADY {
@@ -307,7 +307,7 @@ fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
                 };
                 let skipped: u64 = status.skipped.values().sum();
                 let decided = status.created_count + skipped;
-                // An answer may have been lost, so any of the plans may be the one that counts.
+                // A response may have been lost, so any of the attempts may have created the schedule.
                 if !plans.iter().any(|cursor| all(cursor) == decided) {
                     let wanted: Vec<u64> = plans.iter().map(all).collect();
                     wrong.push(format!(
@@ -321,12 +321,13 @@ fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
     wrong
 }
 
-/// The schedule that counts from the ends of its executions.
+/// The name of the schedule with an `after_end` rule.
 const CHAINED: &str = "chained";
-/// How long after each end its next occurrence is.
+/// The delay from the end of one `after_end` execution to the next occurrence.
 const CHAIN_DELAY: Millis = Millis::secs(1);
 
-/// What is wrong with it: it had two open at once, or an occurrence came too soon after the end before it.
+/// Reports a violation if the `after_end` schedule has two open executions, or fired too soon after the previous one
+/// ended.
 fn unchained(replica: &Replica) -> Option<String> {
     let id = ScheduleId::new(CHAINED).ok()?;
     let found = replica.read().schedule(TenantNo::DEFAULT, &id);
@@ -342,7 +343,7 @@ fn unchained(replica: &Replica) -> Option<String> {
         ));
     }
     if replica.resident().cluster.corrections.latest().is_some() {
-        // Its ends and its nominal times are on different clocks then.
+        // After a clock correction, end times (log time) and scheduled times (calendar time) are not comparable.
         return None;
     }
     let mut links = status.recent.windows(2);
@@ -354,7 +355,7 @@ fn unchained(replica: &Replica) -> Option<String> {
     broken.map(|link| format!("{CHAINED}: too soon after the end before: {link:?}"))
 }
 
-/// A replica that shows the witness what it applies.
+/// Wraps a replica, and passes each applied entry to the checks.
 struct Witnessed {
     node: u64,
     replica: Arc<Replica>,
@@ -370,7 +371,7 @@ impl Witnessed {
         }
         self.replica.digests.step(usize::MAX)?;
         if self.node == self.shared.rotten.load(Ordering::Relaxed) {
-            // Again and again, since a snapshot would mend it.
+            // Corrupt the store every time, because installing a snapshot would repair it.
             let mut batch = WriteBatch::default();
             batch.put(Family::Body, b"rot".to_vec(), Vec::new());
             return self.replica.store().write(batch);

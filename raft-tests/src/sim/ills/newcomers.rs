@@ -1,4 +1,4 @@
-//! Nodes that the cluster does not know: one that wants the place of a lost disk, and one that wants to do harm.
+//! Simulates nodes that are not cluster members: a replacement for a node that lost its disk, and a hostile peer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::sim::handshakes::{Door, secret};
 use crate::sim::runtime::{scoped, spawn_in};
 use crate::sim::world::{World, address};
 
-/// Starts an empty node, which asks for the vote of its name. `None`: it never heard yes or no.
+/// Starts an empty node, which asks to replace the voter with the same name. Returns `None` on a timeout.
 async fn apply_for(world: &World, id: u64) -> Option<Result<(), u64>> {
     world.add_slot(id);
     world.start(id).await;
@@ -73,7 +73,7 @@ pub(super) async fn replace(world: &World, name: u64, rng: &mut SmallRng) {
         .violation(format!("node {name} was not replaced: {answer:?}"));
 }
 
-/// A node of another cluster, or one with another secret, says that it is a member.
+/// Checks that `host` rejects a peer that claims to be a member, but has the wrong cluster id or secret.
 fn impersonate(world: &World, host: &Door, from: u64, rng: &mut SmallRng) {
     let mut caller = host.presence.clone();
     let mut standing = (caller.standing)();
@@ -97,7 +97,8 @@ fn impersonate(world: &World, host: &Door, from: u64, rng: &mut SmallRng) {
     }
 }
 
-/// One handshake and one request with drawn fields. Terms within reach are not drawn: whoever knows the secret is believed in those.
+/// Sends one forged handshake and one request with random fields. It uses only implausibly high terms, because nodes
+/// accept a plausible term from any peer that knows the secret.
 pub(in crate::sim) fn intrude(world: &World, rng: &mut SmallRng) {
     let nodes = world.options().nodes;
     let (from, term) = match rng.random() {
@@ -124,7 +125,7 @@ pub(in crate::sim) fn intrude(world: &World, rng: &mut SmallRng) {
     request.truncate(rng.random_range(0..request.len() * 4));
     if let Some((host, handler)) = world.inner.network.handler(rng.random_range(1..=nodes)) {
         impersonate(world, &host, from, rng);
-        // A node that knows no members yet follows whoever has the secret.
+        // A node that does not know the membership yet follows any peer that has the secret.
         if (host.presence.standing)().members_at.is_none() {
             return;
         }

@@ -1,6 +1,6 @@
-//! What people and workers do: submit, schedule, edit, pause, cancel; claim, renew, complete, fail, fall silent.
+//! Simulates users, who submit and cancel jobs and edit schedules, and workers, which claim and run jobs.
 //!
-//! Callers: [`super::SchedulerWorkload`]. Every call has a deadline, since the node that answers may be gone.
+//! Every request has a deadline, because the node that handles it may crash.
 
 pub(super) mod groups;
 
@@ -36,16 +36,16 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, Shared, steady};
 use crate::sim::World;
 
-/// Longest that a client waits for an answer.
+/// Maximum time that a client waits for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long the workers may take for what is left after the faults.
+/// Maximum time for the workers to finish the remaining jobs after the faults end.
 const DRAIN: Duration = Duration::from_secs(25);
-/// Edited schedules.
+/// Number of schedules that are edited during the run.
 const EDITED: u64 = 3;
-/// Leases that a worker holds at most.
+/// Maximum number of leases that a worker holds.
 pub(super) const SLOTS: u32 = 6;
 
-/// What clients were promised.
+/// The clients' record of their writes, against which the final state is checked.
 #[derive(Default)]
 pub(super) struct Promises {
     acked: Mutex<BTreeSet<ExecutionId>>,
@@ -64,7 +64,7 @@ impl Promises {
             .unwrap_or_default()
     }
 
-    /// Promises that `replica` does not keep.
+    /// Reports acknowledged executions that are missing from `replica`, and work that never finished.
     pub(super) fn broken(&self, replica: &Replica) -> Vec<String> {
         let mut wrong: Vec<String> = self.undrained.lock().iter().cloned().collect();
         for id in self.acked.lock().iter() {
@@ -78,7 +78,7 @@ impl Promises {
     }
 }
 
-/// Everything one client needs.
+/// A simulated user or worker.
 struct Client {
     workload: SchedulerWorkload,
     world: World,
@@ -139,7 +139,7 @@ fn template(key: Option<&str>) -> JobTemplate {
     }
 }
 
-/// A rule that fires every so often, on a grid of its own.
+/// A rule that fires at a fixed interval, counted from the Unix epoch.
 fn grid(every: Millis) -> When {
     let anchor = Timestamp::EPOCH;
     When::Every { every, anchor }
@@ -156,7 +156,7 @@ fn envelope(command: Command) -> Envelope {
     }
 }
 
-/// An answer within [`PATIENCE`]; `None`: the call was not answered, or refused for want of a leader.
+/// Waits up to [`REQUEST_TIMEOUT`] for the response. Returns `None` on a timeout, or if no leader is available.
 async fn answered<T>(call: impl Future<Output = Result<T, Unavailable>>) -> Option<T> {
     timeout(PATIENCE, call).await.ok()?.ok()
 }
@@ -173,7 +173,7 @@ impl Client {
         sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Goes on after the faults if they left no leader long enough in office: in peace it must work soon.
+    /// Creates the schedules. If no leader lasts long enough during the faults, it keeps retrying after they end.
     async fn set_up(mut self) {
         let mut left: BTreeSet<u64> = (0..=STEADY + EDITED).collect();
         while let Some(n) = left.first().copied() {
@@ -189,7 +189,7 @@ impl Client {
         }
     }
 
-    /// Puts a schedule as the API's action would.
+    /// Creates or updates a schedule in the same way as the API handler.
     async fn put(&mut self, id: &str, spec: ScheduleSpec) -> bool {
         let Some((leader, replica)) = self.leads() else {
             return false;
@@ -375,7 +375,7 @@ impl Client {
         ))))
     }
 
-    /// Cancels something now and then.
+    /// Cancels random executions until the faults are over.
     async fn cancel(mut self) {
         while !self.world.is_chaos_over() {
             self.pause(200..1_200).await;
@@ -407,7 +407,7 @@ impl Client {
         }
     }
 
-    /// A worker: claims, then completes, fails, gives back, renews or falls silent.
+    /// Runs a worker, which claims jobs and then randomly completes, fails, releases, renews or abandons them.
     async fn work(mut self, number: u64, stop: &Mutex<bool>) {
         let worker = name(WorkerId::new(&format!("worker-{number}")));
         let mut calls = 0_u64;
@@ -498,7 +498,7 @@ impl Client {
                 draw: self.rng.random(),
             })),
             2 | 3 => {
-                // It falls silent, and comes back when its lease is over.
+                // The worker stalls, and reports only after the lease's duration has passed.
                 let over = granted.lease.duration.0 + self.rng.random_range(0..1_500);
                 let (leader, worker) = (Arc::clone(leader), worker.clone());
                 let late = item(complete());
@@ -519,7 +519,7 @@ impl Client {
         }
     }
 
-    /// Stops the schedules and waits until nothing is open.
+    /// Pauses the schedules, and waits until all executions have ended.
     async fn drain(mut self) {
         let give_up = Instant::now() + DRAIN;
         let mut left: BTreeSet<String> = (0..STEADY).map(steady).collect();
@@ -556,7 +556,7 @@ impl Client {
         matches!(found, Some(Ok(None)))
     }
 
-    /// One of the executions that did not end, for the report.
+    /// Describes one unfinished execution, for the failure message.
     fn stuck(&self, replica: &Replica) -> String {
         let acked = self.workload.shared.promises.acked.lock();
         let reader = replica.read();

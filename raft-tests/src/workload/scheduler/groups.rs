@@ -1,11 +1,13 @@
-//! The checks of the `groups` workload. They read the history of executions, not the rows that batches and chains keep.
+//! Checks the `groups` workload after all work has ended. The checks derive the expected results from the execution
+//! history, not from the rows that batches and chains keep.
 //!
-//! Callers: [`super::SchedulerWorkload`], after all work has ended. Invariants:
+//! Invariants:
 //! 1. A batch's counters equal a recount of its executions, and every acknowledged member is among them.
-//! 2. A follow-up is submitted exactly once if the batch's end calls for it, and never while a member is open.
-//! 3. A chained schedule has one ledger outcome for each nominal time of its first parent.
-//! 4. It runs only after its parents have ended as required, and it does run once they have all succeeded.
-//! 5. A run on every host has one execution for each known host, which only that host gets. An absent host is missed.
+//! 2. A follow-up is submitted exactly once if the batch's result requires it, and never while a member is open.
+//! 3. A chained schedule has one recorded outcome for each scheduled time of its first parent.
+//! 4. A chained schedule runs only after its parents have ended as required, and does run once they have all succeeded.
+//! 5. A run on every host has one execution for each known host, which only that host gets. An absent host counts as
+//!    missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -33,7 +35,7 @@ pub(super) const CHAIN: [(&str, &[&str], RunIf); 5] = [
     ("left", &[TOP], RunIf::Succeeded),
     ("right", &[TOP], RunIf::Succeeded),
 ];
-/// A host that is known, and never claims again.
+/// A host that registers once, and never claims again.
 pub(super) const DEAD_HOST: &str = "host-dead";
 /// The limit on hosts that run at a time.
 pub(super) const HOSTS_AT_ONCE: u32 = 2;
@@ -41,14 +43,14 @@ pub(super) const HOSTS_AT_ONCE: u32 = 2;
 /// The acknowledged batches, each with its acknowledged members.
 pub(super) type Acknowledged = BTreeMap<BatchId, BTreeSet<ExecutionId>>;
 
-/// Consecutive nominal times with one outcome: the first, the last, and how many.
+/// A range of scheduled times with the same outcome: the first time, the last time, and their count.
 type Span = (Timestamp, Timestamp, u64);
 
-/// What the history holds.
+/// The finished executions and occurrence history read from the store.
 #[derive(Default)]
 struct History {
     ended: Vec<FinalExecution>,
-    /// The ledger of each schedule, without replays.
+    /// The occurrence history of each schedule, without replays.
     ledgers: BTreeMap<String, Vec<Span>>,
 }
 
@@ -117,7 +119,8 @@ impl History {
             &mut collect,
         )?;
         let mut history = Self::default();
-        // STORAGE.md has the layout: class, bucket, tenant, tag, and for the ledger the schedule's id and a zero.
+        // Key layout (see STORAGE.md): class, bucket, tenant, tag. Occurrence keys continue with the schedule id and a
+        // zero byte.
         for (key, bytes) in rows {
             match key.get(9..) {
                 Some([b'E', ..]) => history.ended.push(value::decode(&bytes)?),
@@ -182,7 +185,8 @@ impl History {
                 })
                 .collect();
             counters.add("follow_ups", submitted.len() as u64);
-            // A failure after a retry repeats the follow-ups, whether it is a replay's or that of a member which a replay added.
+            // Each failure after a retry can repeat the follow-ups. This includes failures of members that a replayed
+            // job added.
             let first = submitted.iter().map(|job| job.created_at).min();
             let later_failures = self.members(batch).filter(|done| {
                 let job = &done.execution;
@@ -313,7 +317,7 @@ impl History {
         wrong
     }
 
-    /// Compares a schedule's ledger with that of its first parent.
+    /// Compares a schedule's occurrence history with that of its first parent.
     fn outcomes(&self, id: &str, parent: &str) -> Vec<String> {
         let ledger = |id: &str| self.ledgers.get(id).cloned().unwrap_or_default();
         let (mut own, parent) = (ledger(id), ledger(parent));
@@ -333,7 +337,7 @@ impl History {
     }
 }
 
-/// The nominal times that a ledger row decides. A replay decides none.
+/// The scheduled times that an occurrence history row covers. Returns `None` for a replay.
 fn span(row: LedgerRow) -> Option<Span> {
     match row {
         LedgerRow::Ran {

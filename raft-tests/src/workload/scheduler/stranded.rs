@@ -1,6 +1,7 @@
-//! Ready work must not lie there while workers go away with nothing.
+//! Checks that ready executions are not left waiting while workers' claims return nothing.
 //!
-//! Callers: workers, after each empty answer. The drain at the end of a run would not see this: the next leader reads the lines anew.
+//! The check runs after each empty claim. The drain at the end of a run would miss such a bug, because each new leader
+//! reloads the ready queues.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +14,21 @@ use super::clients::{SLOTS, queue};
 use super::witness::Witness;
 use crate::sim::World;
 
-/// How long an execution may be passed over, in milliseconds: where background reads are prompt, and where they take seconds.
+/// Maximum time that claims may skip a ready execution, in milliseconds: normally, and with delayed background reads.
 const PASSED_OVER_MAX: [u64; 2] = [1_000, 10_000];
-/// So many entries later, a grant that was under way has landed, however slow the disks are.
+/// Number of log entries after which a grant in progress must have been applied, however slow the disks are.
 const ENTRIES: u64 = 10;
 
-/// The term, an execution, and the token of its last lease.
+/// The leader's term, an execution's id, and the fencing token of its last lease.
 type Waiting = (u64, ExecutionId, Option<u64>);
 
-/// What was ready at the last empty answer, with the time and the log index of the first one.
+/// The executions that were ready at the last empty claim, each with the time and log index at which it was first
+/// skipped.
 #[derive(Default)]
 pub(super) struct Stranded(Mutex<BTreeMap<Waiting, (u64, u64)>>);
 
 impl Stranded {
-    /// `worker` got nothing from the leader whose state is `replica`.
+    /// Checks for starved executions after a claim by `worker` returned nothing. `replica` is the leader's state.
     pub(super) fn check(
         &self,
         world: &World,

@@ -1,7 +1,8 @@
-//! Each entry against what only the harness knows: the true time, and the builds of the nodes.
+//! Checks each log entry against facts that only the harness knows: the true time, and each node's feature level.
 //!
-//! Callers: the wrapped state machine. Time is judged under every ill, and among drawn faults until the first one hits a clock:
-//! a majority of clocks may then be wrong alike, which is believed. Leases go by log time, so its bound is theirs.
+//! Time is checked in every fault scenario. With random faults, it is checked only until the first clock fault, because
+//! the cluster trusts a majority of equally wrong clocks. Leases use log time, so the limit on log time covers them
+//! too.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::sim::World;
 use crate::sim::ills::Ill;
 
 const EARLY_MAX: Millis = Millis(10);
-/// A few late reads and slow commits in a row.
+/// Maximum accepted lateness. It allows for a few delayed reads and slow commits in a row.
 const LATE_MAX: Millis = Millis::secs(10);
 /// The default of `max_clock_leap`.
 const LEAP_MAX: Millis = Millis::minutes(1);
@@ -44,7 +45,8 @@ pub(super) fn check(
         return;
     };
     let (truth, resident) = (world.truth(), replica.resident());
-    // The clocks step forward again in the end, and a leader may follow within `max_clock_leap` before it has heard the others.
+    // The scenario ends by setting the clocks forward. A leader may follow by up to `max_clock_leap` before it hears
+    // from its peers.
     let early_max = match world.options().ill {
         Some(Ill::ClocksSetBack) if world.is_chaos_over() => LEAP_MAX,
         _ => EARLY_MAX,
@@ -57,7 +59,7 @@ pub(super) fn check(
     let offset = resident.cluster.corrections.offset();
     has_come("log time", answer.now);
     has_come("calendar time", answer.now.shifted(-offset));
-    // Elsewhere an entry may wait long for a majority.
+    // Only this scenario checks for lag, because in others an entry may wait a long time for a majority.
     if world.options().ill == Some(Ill::ClocksSetBack)
         && count("ills") > 0
         && truth.since(answer.now) > LATE_MAX
@@ -105,7 +107,8 @@ fn check_level(world: &World, batch: &Batch) {
     }
 }
 
-/// Whether `sweep` removes history, or an idempotency answer of the last day, that must still be there at `now`.
+/// Whether the cleanup command removes data that must still exist at `now`: history, or idempotency records of the last
+/// day.
 fn is_early(sweep: &AdvanceRetention, now: Timestamp) -> bool {
     let is_kept = |(class, from): &(u8, u32)| *from > RetentionClass(*class).first_kept(now);
     let answers = keys::idempotency_bucket(now.minus(Millis::days(1)));

@@ -1,7 +1,7 @@
-//! What goes through the log, seen once an entry, by whoever applies it first.
+//! Checks the lease and occurrence invariants for each log entry, once, on the first node that applies it.
 //!
-//! Callers: the wrapped state machine. It looks at the memory before and after an entry and at the outcomes, so a rule
-//! is checked against what was, not against what apply believes.
+//! The checks compare the outcomes with the in-memory state before and after the entry, so they do not rely on the
+//! state machine's own checks.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,11 +33,11 @@ struct Seen {
     wrong: Vec<String>,
 }
 
-/// See the module.
+/// Checks applied log entries, and collects the violations.
 #[derive(Default)]
 pub(super) struct Witness(Mutex<Seen>);
 
-/// What an entry found.
+/// An entry's commands, and the relevant state just before the entry is applied.
 pub(super) struct Before {
     index: u64,
     pub(super) batch: Batch,
@@ -47,7 +47,8 @@ pub(super) struct Before {
 }
 
 impl Witness {
-    /// Call before an entry is applied; `None` when somebody applied it before, or it holds no commands.
+    /// Captures the state before `entry` is applied. Returns `None` if any node has already applied it, or it has no
+    /// commands.
     pub(super) fn before(&self, replica: &Replica, entry: &LogRecord) -> Option<Before> {
         let index = entry.position.index;
         {
@@ -78,7 +79,7 @@ impl Witness {
         })
     }
 
-    /// Call after it was applied.
+    /// Checks an entry's outcomes after it was applied.
     pub(super) fn after(
         &self,
         replica: &Replica,
@@ -92,7 +93,7 @@ impl Witness {
             seen.wrong.push(format!("entry {index} has no outcomes"));
             return;
         };
-        // Leases that live as the entry goes on.
+        // The live leases, updated after each command of the entry.
         let mut live = before.leases.clone();
         for (envelope, outcome) in before.batch.commands.iter().zip(&answer.outcomes) {
             seen.command(&mut live, &envelope.command, outcome, counters);
@@ -100,19 +101,19 @@ impl Witness {
         seen.expiries(replica, before, answer.now);
     }
 
-    /// The token of the latest lease on `id`.
+    /// The fencing token of the latest lease on execution `id`.
     pub(super) fn token(&self, id: &ExecutionId) -> Option<u64> {
         self.0.lock().tokens.get(id).copied()
     }
 
-    /// Every rule that was broken.
+    /// Returns all violations found.
     pub(super) fn finish(&self) -> Vec<String> {
         self.0.lock().wrong.clone()
     }
 }
 
 impl Seen {
-    /// One command with its outcome; `live` is what lives as the entry goes on.
+    /// Checks one command's outcome, and updates `live`, the set of live leases.
     fn command(
         &mut self,
         live: &mut BTreeMap<ExecutionId, Lease>,
@@ -167,7 +168,7 @@ impl Seen {
                 }
             }
             (Command::Execution(_), _) => {
-                // A cancel ends a lease; nothing else of this area touches one.
+                // Cancelling is the only execution command that ends a lease.
                 for id in named(command) {
                     live.remove(id);
                 }
@@ -228,7 +229,7 @@ impl Seen {
         }
     }
 
-    /// A lease that an expiry ended was over.
+    /// Checks that no lease was expired before its deadline.
     fn expiries(&mut self, replica: &Replica, before: &Before, now: Timestamp) {
         let resident = replica.resident();
         for envelope in &before.batch.commands {
@@ -242,7 +243,7 @@ impl Seen {
                 };
                 let ended = resident.lease(item.tenant, id).is_none();
                 let meant = lease.fencing_token == item.lease.fencing_token;
-                // Another command of the entry may have ended it first.
+                // Another command in the same entry may have ended the lease first.
                 let alone = before.batch.commands.iter().all(|other| {
                     matches!(&other.command, Command::Lease(LeaseCommand::Expire(_)))
                         || !named(&other.command).contains(&id)

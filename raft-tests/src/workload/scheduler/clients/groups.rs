@@ -1,6 +1,7 @@
-//! The clients of the `groups` workload: a diamond of schedules, batches, and a schedule that runs on every host.
+//! Simulates the clients of the `groups` workload. They use chained schedules with diamond-shaped dependencies,
+//! batches, and a schedule that runs on every host.
 //!
-//! Callers: [`SchedulerWorkload`]. [`crate::workload::scheduler::groups`] checks the result.
+//! [`crate::workload::scheduler::groups`] checks the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -105,7 +106,7 @@ fn is_settled(replica: &Replica) -> bool {
     let is_decided = |id: &str| {
         let id = name(ScheduleId::new(id));
         let joins = replica.read().joins(TenantNo::DEFAULT, &id, 1_000);
-        // A join that is kept for a replay is due in weeks. Any other is due within an hour.
+        // A join row (a chained run's parent states) is due in weeks if only kept for a replay, else within an hour.
         let soon = replica.read().now().plus(Millis::days(1));
         joins.is_ok_and(|all| {
             all.iter()
@@ -127,7 +128,7 @@ impl Client {
         }
     }
 
-    /// Makes the dead host known, waits for the others, and then creates the schedules.
+    /// Registers the dead host, waits until the other hosts have registered, and then creates the schedules.
     async fn put_schedules(mut self) {
         let dead = name(WorkerId::new(DEAD_HOST));
         loop {
@@ -149,7 +150,7 @@ impl Client {
         }
     }
 
-    /// Replays failed runs of the chain, and sometimes pauses its top, until the faults are over.
+    /// Replays the chain's failed runs, and sometimes pauses its first schedule, until the faults are over.
     async fn operate_chain(mut self) {
         while !self.world.is_chaos_over() {
             self.pause(200..900).await;
@@ -276,7 +277,7 @@ impl Client {
         }
     }
 
-    /// A worker. It reports with its next claim.
+    /// Runs a worker, which sends its job results with its next claim.
     async fn serve(mut self, id: &str, stop: &AtomicBool) {
         if id == LATE_HOST {
             sleep(Duration::from_secs(10)).await;
