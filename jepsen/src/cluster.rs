@@ -1,6 +1,6 @@
-//! Real nodes: one process each, on loopback, with data below a temporary directory.
+//! Runs a test cluster of real node processes on loopback, with their data in a temporary directory.
 //!
-//! Nodes are named by their place (0 for the first); their numbers (`node_id`) count from 1, or are given when one is
+//! Methods identify a node by its zero-based index. Node ids (`node_id`) count from 1, or are chosen when a node is
 //! added.
 
 use std::fs;
@@ -32,10 +32,10 @@ pub fn binary() -> PathBuf {
     release.unwrap_or(Path::new(".")).join("punctual")
 }
 
-/// The admin token of every cluster here: it guards nothing but tests on loopback.
+/// The admin token of all test clusters. It is not a secret, because it protects only tests on loopback.
 pub const TOKEN: &str = "punctual_7e57000000000000000000000000000000000000000000000000000000007e57";
 
-/// The binary under test, with the token that it sends.
+/// Returns a command for the binary under test, with the admin token in its environment.
 #[must_use]
 pub fn command() -> Command {
     let mut command = Command::new(binary());
@@ -45,7 +45,7 @@ pub fn command() -> Command {
 
 struct Node {
     id: u64,
-    /// Where its peers reach it.
+    /// The address at which peers reach this node.
     peer: String,
     data: PathBuf,
     url: String,
@@ -57,31 +57,31 @@ struct Node {
 pub struct Cluster {
     nodes: Vec<Node>,
     links: Option<Links>,
-    // Kept for its drop, after the processes are gone.
+    // Declared last, so that the directory is deleted after the processes are killed.
     dir: TempDir,
 }
 
 impl Cluster {
-    /// Starts `size` nodes and waits until they serve. `extra` is appended to each configuration file.
+    /// Starts `size` nodes and waits until they are ready. `extra` is appended to each configuration file.
     ///
     /// # Errors
-    /// What failed, with the end of a node's log.
+    /// Returns the cause of the failure, with the last lines of the node's log.
     pub async fn start(size: usize, extra: &str) -> Result<Self, String> {
         Self::found(size, extra, None, &[]).await
     }
 
-    /// The same with further flags of `serve` for each node's first start.
+    /// Like [`Self::start`], but passes extra `serve` flags at each node's first start.
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// See [`Self::start`].
     pub async fn start_with(size: usize, flags: &[&str]) -> Result<Self, String> {
         Self::found(size, "", None, flags).await
     }
 
-    /// The same with the network between the nodes in the test's hands: see [`Self::links`].
+    /// Like [`Self::start`], but routes peer traffic through proxies that the test controls with [`Self::links`].
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// See [`Self::start`].
     pub async fn linked(size: usize, extra: &str) -> Result<Self, String> {
         Self::found(size, extra, Some(Links::default()), &[]).await
     }
@@ -116,13 +116,13 @@ impl Cluster {
         Ok(&self.nodes.get(i).ok_or("no such node")?.process)
     }
 
-    /// Where its files are.
+    /// The temporary directory with the cluster's files.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// How many nodes it has.
+    /// Number of nodes, whether running or not.
     #[must_use]
     pub fn size(&self) -> usize {
         self.nodes.len()
@@ -136,18 +136,18 @@ impl Cluster {
         self.spawn_with(i, &[])
     }
 
-    /// The same with further flags of `serve`.
+    /// Like [`Self::spawn`], but passes extra flags to `serve`.
     ///
     /// # Errors
-    /// As [`Self::spawn`].
+    /// See [`Self::spawn`].
     pub fn spawn_with(&mut self, i: usize, flags: &[&str]) -> Result<(), String> {
         self.spawn_as(i, Command::new(binary()), flags)
     }
 
-    /// Starts node `i` as a process that may open `open_files` files and cannot raise that.
+    /// Starts node `i` with a hard limit of `open_files` open files.
     ///
     /// # Errors
-    /// As [`Self::spawn`].
+    /// See [`Self::spawn`].
     pub fn spawn_limited(&mut self, i: usize, open_files: u32) -> Result<(), String> {
         let mut shell = Command::new("sh");
         let limited = format!("ulimit -n {open_files} && exec \"$0\" \"$@\"");
@@ -155,10 +155,10 @@ impl Cluster {
         self.spawn_as(i, shell, &[])
     }
 
-    /// Starts node `i` by `command`, which ends in the binary.
+    /// Starts node `i` with `command`, whose last word must be the binary's path.
     ///
     /// # Errors
-    /// As [`Self::spawn`].
+    /// See [`Self::spawn`].
     pub fn spawn_as(&mut self, i: usize, command: Command, flags: &[&str]) -> Result<(), String> {
         self.process(i)?.start(command, flags)
     }
@@ -178,10 +178,10 @@ impl Cluster {
         }
     }
 
-    /// Prepares an empty node numbered `id` that waits to be added (`--join`), without starting it; answers its place.
+    /// Prepares an empty node with the id `id` to join the cluster (`--join`), without starting it. Returns its index.
     ///
     /// # Errors
-    /// When its files cannot be written.
+    /// Fails if its files cannot be written.
     pub async fn prepare_joining(&mut self, id: u64, extra: &str) -> Result<usize, String> {
         let own = Place::find(id, self.links.as_ref()).await?;
         let extra = format!("join = true\n{extra}");
@@ -190,10 +190,10 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// The network between the nodes.
+    /// The proxies that control the network between the nodes.
     ///
     /// # Errors
-    /// When the cluster was not started by [`Self::linked`].
+    /// Fails if the cluster was not started by [`Self::linked`].
     pub fn links(&self) -> Result<&Links, String> {
         self.links
             .as_ref()
@@ -227,10 +227,10 @@ impl Cluster {
         Ok(self.process(i)?.wait(deadline).await?.code().unwrap_or(-1))
     }
 
-    /// Runs the binary with `words` (and JSON output, if asked for with `-o json`); answers exit code, output, errors.
+    /// Runs the binary with the arguments `words`. Returns its exit code, stdout and stderr.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the binary cannot be started.
     pub fn run(words: &[&str]) -> Result<(i32, String, String), String> {
         let out = command()
             .args(words)
@@ -242,10 +242,10 @@ impl Cluster {
         Ok((code, text(&out.stdout), text(&out.stderr)))
     }
 
-    /// What `store verify` says of the stopped node `i`, as JSON, and its exit code.
+    /// Runs `store verify` on the stopped node `i`. Returns the exit code and the JSON output.
     ///
     /// # Errors
-    /// When it does not run or does not answer JSON.
+    /// Fails if the command cannot be started or does not print JSON.
     pub fn verify(&self, i: usize) -> Result<(i32, Value), String> {
         let dir = self.data_dir(i);
         let dir = dir.to_string_lossy();
@@ -255,13 +255,13 @@ impl Cluster {
         Ok((code, value))
     }
 
-    /// The number of node `i`.
+    /// The node id of the node at index `i`.
     #[must_use]
     pub fn id(&self, i: usize) -> u64 {
         self.nodes.get(i).map_or(0, |n| n.id)
     }
 
-    /// Where the peers of node `i` reach it.
+    /// The address at which peers reach node `i`.
     #[must_use]
     pub fn peer(&self, i: usize) -> String {
         self.nodes
@@ -306,7 +306,7 @@ impl Cluster {
         Api::new(self.nodes.iter().map(|n| n.url.clone()).collect())
     }
 
-    /// What all running nodes used together.
+    /// The total CPU time and memory of all running nodes.
     #[must_use]
     pub fn usage(&self) -> Usage {
         let mut total = Usage::default();
@@ -320,10 +320,10 @@ impl Cluster {
         total
     }
 
-    /// Waits until every running node says that it is ready, and one that it is in office; answers how long that took.
+    /// Waits until every running node is ready and one of them is leader. Returns the longest wait.
     ///
     /// # Errors
-    /// The end of a node's log when it is not.
+    /// Fails on a timeout, with the last log lines of a node that is not ready.
     pub async fn ready(&self, deadline: Duration) -> Result<Duration, String> {
         let api = self.api()?;
         let mut longest = Duration::ZERO;
@@ -357,10 +357,10 @@ impl Cluster {
         Ok(longest.max(took))
     }
 
-    /// Which node leads, by the word of any running node.
+    /// Returns the leader's index, as reported by any running node.
     ///
     /// # Errors
-    /// When none is found in time.
+    /// Fails if no leader is found in time.
     pub async fn leader(&self, deadline: Duration) -> Result<usize, String> {
         let running: Vec<usize> = (0..self.size())
             .filter(|i| self.pid(*i).is_some())
@@ -368,10 +368,10 @@ impl Cluster {
         self.leader_of(&running, deadline).await
     }
 
-    /// Which of `nodes` leads, by the word of any of them.
+    /// Returns the leader among `nodes`, as reported by any of them.
     ///
     /// # Errors
-    /// When none is found in time.
+    /// Fails if no leader is found in time.
     pub async fn leader_of(&self, nodes: &[usize], deadline: Duration) -> Result<usize, String> {
         let api = self.api()?.with_patience(Duration::from_secs(2));
         let (id, _) = wait::until("a leader", deadline, || async {
@@ -453,7 +453,7 @@ impl Place {
     }
 }
 
-/// Writes the configuration of a node; a single one has no peer listener unless it joins.
+/// Writes a node's configuration file. The node of a one-node cluster gets no peer listener.
 fn prepare(dir: &Path, own: &Place, founders: &[Place], extra: &str) -> Result<Node, String> {
     let home = dir.join(format!("node-{}", own.id));
     fs::create_dir_all(&home).map_err(|e| format!("{}: {e}", home.display()))?;

@@ -1,7 +1,8 @@
-//! A provider with the HTTP contract of `docs/reference/providers.md`, which misbehaves as a seed says and keeps a record.
+//! Implements a fake HTTP provider (see `docs/reference/providers.md`) that injects faults and records the writes that
+//! it receives.
 //!
-//! Callers: tests, chaos runs, the binary `fault-server`. The fault of a write depends on the seed, the job's name and how many
-//! writes that job has had. An enabled job with `* * * * *` or `*/N * * * * *` runs by the wall clock: see [`FaultServer::runs`].
+//! Each write's fault depends only on the seed, the job's name and the job's number of earlier writes. Enabled jobs
+//! with the rule `* * * * *` or `*/N * * * * *` run by the wall clock: see [`FaultServer::runs`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,20 +23,20 @@ use crate::chaos::dice::Dice;
 
 const PAGE: usize = 10;
 
-/// What can happen to a write. Times are in [`Faults::unit`].
+/// A fault that affects one write. Durations are multiples of [`FaultConfig::unit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     SilenceAfterCommit,
     ErrorAfterCommit,
-    /// It arrives once more after 5.
+    /// The write is applied again after 5 time units.
     Duplicate,
-    /// 504, and it commits after 5.
+    /// The response is 504, but the write commits after 5 time units.
     DelayedCommit,
-    /// Reads show the old job for 3.
+    /// Reads return the old job for 3 time units.
     StaleReads,
-    /// 429, with a `Retry-After` of 1.
+    /// The response is 429, with a `Retry-After` of 1 time unit.
     Throttled,
-    /// It commits and answers after 20.
+    /// The commit and the response are delayed by 20 time units.
     Slow,
     TruncatedBody,
 }
@@ -53,22 +54,22 @@ impl Fault {
     ];
 }
 
-/// What is wrong with the service as a whole.
+/// A fault that affects the whole service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
     /// Every request gets 503.
     Down,
-    /// No request is answered while it lasts.
+    /// All requests hang until the outage ends.
     Hung,
     SecondPageFails,
-    /// A list holds only so many per cent of the jobs.
+    /// Lists contain only this percentage of the jobs.
     Lists(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
     pub seed: u64,
-    /// Of the writes.
+    /// Percentage of writes that get a fault.
     pub percent: usize,
     pub unit: Duration,
     /// How long every write takes.
@@ -88,19 +89,19 @@ impl Default for Faults {
     }
 }
 
-/// Where [`FaultServer::trap`] holds a request.
+/// The point at which [`FaultServer::trap`] blocks a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The read of one job.
+    /// After reading a single job, before responding.
     Read,
     BeforeCommit,
     AfterCommit,
 }
 
-/// A request that is held until this is dropped.
+/// A guard that blocks a trapped request until it is dropped.
 pub type Caught = oneshot::Sender<()>;
 
-/// A write as it arrived.
+/// The record of a write request that the server received.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub name: String,
@@ -111,10 +112,10 @@ pub struct Write {
 #[derive(Default)]
 struct Slot {
     fence: u64,
-    /// `null`: deleted.
+    /// The job's definition, or `null` if it was deleted.
     job: Value,
     stale: Option<(Value, Instant)>,
-    /// Due times up to this are in `runs`.
+    /// The time up to which due times have been added to `runs`.
     ran_until: i64,
     runs: Vec<i64>,
 }
@@ -166,7 +167,7 @@ struct Record {
 #[derive(Clone)]
 struct Service(Arc<Mutex<Record>>);
 
-/// It stops listening when it is dropped.
+/// A running fake provider. It stops listening when dropped.
 pub struct FaultServer {
     service: Service,
     url: String,
@@ -180,10 +181,10 @@ impl Drop for FaultServer {
 }
 
 impl FaultServer {
-    /// Listens on loopback; port 0: on any.
+    /// Starts the server on loopback. Port 0 selects any free port.
     ///
     /// # Errors
-    /// When the port is taken.
+    /// Fails if the port is in use.
     pub async fn start(port: u16, faults: Faults) -> Result<Self, String> {
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", port))
             .await
@@ -214,7 +215,7 @@ impl FaultServer {
         self.service.record().faults = faults;
     }
 
-    /// Holds the next request that reaches `phase`.
+    /// Blocks the next request that reaches `phase`.
     #[must_use]
     pub fn trap(&self, phase: Phase) -> oneshot::Receiver<Caught> {
         let (sender, caught) = oneshot::channel();
@@ -222,7 +223,7 @@ impl FaultServer {
         caught
     }
 
-    /// Changes every job behind the scheduler's back.
+    /// Changes every job directly, without the scheduler's knowledge.
     pub fn tamper(&self, change: impl Fn(&mut Value)) {
         self.service
             .record()
@@ -251,7 +252,8 @@ impl FaultServer {
         all
     }
 
-    /// Tokens that came with two bodies, and versions that passed the fence after a higher one.
+    /// Lists contract violations: an idempotency key used with two different bodies, or an older version overwriting a
+    /// newer one.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         self.service.record().violations.clone()
@@ -262,19 +264,19 @@ impl FaultServer {
         self.service.record().writes.clone()
     }
 
-    /// Reads and writes, answered or not.
+    /// Number of requests received, including those that got no response.
     #[must_use]
     pub fn requests(&self) -> usize {
         self.service.record().requests
     }
 
-    /// Writes that the fence has stopped.
+    /// Number of writes rejected for a stale fencing token.
     #[must_use]
     pub fn superseded(&self) -> usize {
         self.service.record().superseded
     }
 
-    /// Most writes that were within their [`Faults::latency`] at once.
+    /// Peak number of concurrent writes. A write counts for the duration of [`FaultConfig::latency`].
     #[must_use]
     pub fn most_in_flight(&self) -> usize {
         self.service.record().most_in_flight
@@ -307,7 +309,7 @@ impl Service {
         }
     }
 
-    /// Records a write, and draws its fault.
+    /// Records a write, and randomly picks its fault, if any.
     fn arrive(&self, name: &str, token: &str, body: &Value) -> Option<Fault> {
         let mut record = self.record();
         let call = (name.to_owned(), body.clone());
@@ -337,7 +339,7 @@ impl Service {
         fault
     }
 
-    /// A body without `spec` deletes.
+    /// Applies a write, unless its fencing token is stale. A body without `spec` deletes the job.
     fn commit(&self, name: &str, body: &Value, stale_for: Duration) -> StatusCode {
         let record = &mut *self.record();
         let slot = record.slots.entry(name.into()).or_default();
@@ -364,7 +366,7 @@ impl Service {
         if body.get("spec").is_some() {
             job = body.clone();
             job["name"] = name.into();
-            // A repeat has changed nothing.
+            // A repeated write keeps the previous `changed_at`.
             job["changed_at"] = if fence == slot.fence {
                 slot.job["changed_at"].clone()
             } else {
@@ -497,7 +499,7 @@ async fn write(
         .ok_or(StatusCode::BAD_REQUEST)?;
     service.pass(Phase::BeforeCommit).await;
     let fault = service.arrive(&name, token, &body);
-    // From here on it happens even if the caller hangs up.
+    // Use a separate task, so that the write completes even if the client disconnects.
     let answer = crate::spawn(service.carry_out(name, body, fault, faults)).await;
     answer.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -1,4 +1,4 @@
-//! Judging what workers saw of schedules that fire every second.
+//! Checks the leases that workers received from every-second schedules, for missing or duplicated runs.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use crate::http::Api;
 use crate::observe::put_schedule;
 use crate::watcher::{Seen, by_occurrence};
 
-/// Puts `count` schedules that fire every second into queue `ticks`.
+/// Creates `count` schedules that fire every second on the queue `ticks`.
 ///
 /// # Errors
-/// When one is refused.
+/// Fails if a schedule is rejected.
 pub async fn put_ticks(api: &Api, count: usize) -> Result<(), String> {
     for i in 0..count {
         let body = json!({"rule": {"every": "1s"}, "queue": "ticks", "kind": "tick"});
@@ -20,16 +20,16 @@ pub async fn put_ticks(api: &Api, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Seconds since 1970 of an instant as the API writes it.
+/// Converts an RFC 3339 timestamp to Unix seconds.
 fn seconds(nominal: &str) -> i64 {
     nominal.parse().map_or(0, jiff::Timestamp::as_second)
 }
 
-/// Whether the nominal times of all `schedules` are consecutive seconds, each with one execution that was completed once,
-/// and tokens grow with every lease of an execution.
+/// Checks that each schedule fired every second without gaps, with one execution per second. Also runs
+/// [`check_exclusive_leases`].
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// Returns the first violation.
 pub fn each_second_once(seen: &[Seen], schedules: usize) -> Result<(), String> {
     for ((schedule, nominal), executions) in by_occurrence(seen) {
         if executions.len() != 1 {
@@ -61,17 +61,17 @@ pub fn each_second_once(seen: &[Seen], schedules: usize) -> Result<(), String> {
     leased_to_one(seen)
 }
 
-/// Whether tokens grow with every lease of an execution, and no execution was completed twice.
+/// Checks that each new lease of an execution has a higher fencing token, and that no execution was completed twice.
 ///
 /// # Errors
-/// The first that is wrong.
+/// Returns the first violation.
 pub fn leased_to_one(seen: &[Seen]) -> Result<(), String> {
     let mut last: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
     let mut completed: BTreeMap<&str, u64> = BTreeMap::new();
     for one in seen {
         let name = one.execution.as_str();
         if let Some((token, worker)) = last.insert(name, (one.token, &one.worker)) {
-            // The same lease is seen twice by its worker when the first answer was lost.
+            // A worker sees the same lease twice if the first response was lost.
             let is_repeat = one.token == token && one.worker == worker;
             if one.token < token || (one.token == token && !is_repeat) {
                 let (new, who) = (one.token, &one.worker);

@@ -1,4 +1,4 @@
-//! A small HTTP client that tries several nodes.
+//! Provides a small HTTP client for tests, which can retry a request on several nodes.
 
 use std::time::Duration;
 
@@ -10,10 +10,9 @@ use serde_json::Value;
 
 use crate::cluster::TOKEN;
 
-/// An answer: status and JSON body (`Null` when there is none).
+/// An HTTP response. The JSON body is `Null` if there is none.
 #[derive(Clone, Debug)]
 pub struct Answer<B = Value> {
-    /// HTTP status.
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: B,
@@ -25,7 +24,7 @@ impl Answer<Vec<u8>> {
     }
 
     fn parsed(self) -> Answer {
-        // `parse` is compiled with the library, so it is fast in every profile.
+        // `parse` is compiled inside `serde_json`, so it is optimised in every build profile.
         let body = str::from_utf8(&self.body)
             .ok()
             .and_then(|text| text.parse().ok());
@@ -38,22 +37,22 @@ impl Answer<Vec<u8>> {
 }
 
 impl Answer {
-    /// Whether it is a success.
+    /// Whether the status is 2xx.
     #[must_use]
     pub fn ok(&self) -> bool {
         self.status.is_success()
     }
 
-    /// A header as a number, if it is there and one.
+    /// Parses a header as a number. Returns `None` if it is missing or not a number.
     #[must_use]
     pub fn number(&self, header: &str) -> Option<u64> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
     }
 
-    /// The body of a success.
+    /// Returns the body of a successful response.
     ///
     /// # Errors
-    /// Status and body of anything else.
+    /// For any other response, returns its status and body as text.
     pub fn success(self) -> Result<Value, String> {
         if self.ok() {
             Ok(self.body)
@@ -63,7 +62,7 @@ impl Answer {
     }
 }
 
-/// The HTTP library wants it even for plain HTTP.
+/// Installs the TLS crypto provider, which the HTTP library requires even for plain HTTP.
 #[allow(
     deprecated,
     reason = "the same as in the product, so that it is built once"
@@ -72,7 +71,7 @@ pub(crate) fn install_tls() {
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Talks to the nodes at `urls`.
+/// An HTTP client for the nodes at `urls`.
 #[derive(Clone, Debug)]
 pub struct Api {
     client: Client,
@@ -82,10 +81,10 @@ pub struct Api {
 }
 
 impl Api {
-    /// For these base URLs.
+    /// Creates a client for the nodes at these base URLs.
     ///
     /// # Errors
-    /// When the HTTP client cannot be made.
+    /// Fails if the HTTP client cannot be built.
     pub fn new(urls: Vec<String>) -> Result<Self, String> {
         install_tls();
         let client = Client::builder()
@@ -103,27 +102,27 @@ impl Api {
         })
     }
 
-    /// The same, giving a call up after `patience` without an answer.
+    /// Sets the timeout for each request.
     #[must_use]
     pub fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// The same without a token, for a node in development mode, which rejects one.
+    /// Removes the token, because a node in development mode rejects tokens.
     #[must_use]
     pub fn anonymous(self) -> Self {
         self.with_token(None)
     }
 
-    /// The same with another token than that of the test clusters.
+    /// Replaces the default admin token.
     #[must_use]
     pub fn with_token(mut self, token: Option<String>) -> Self {
         self.token = token;
         self
     }
 
-    /// The same, beginning with node `node`, modulo the number of nodes.
+    /// Makes the client try `node` first. The index is taken modulo the number of nodes.
     #[must_use]
     pub fn starting_at(mut self, node: usize) -> Self {
         let first = node % self.urls.len().max(1);
@@ -131,10 +130,10 @@ impl Api {
         self
     }
 
-    /// One call to node `node` (position in the list); `Err` when no answer came (its fate is unknown).
+    /// Sends one request to the node at index `node`.
     ///
     /// # Errors
-    /// Transport errors in words.
+    /// Fails if no response arrives. The request's outcome is then unknown.
     pub async fn at(
         &self,
         node: usize,
@@ -145,10 +144,10 @@ impl Api {
         self.at_with(node, method, path, body, &[]).await
     }
 
-    /// The same with further headers.
+    /// Like [`Self::at`], but with extra headers.
     ///
     /// # Errors
-    /// Transport errors in words.
+    /// Fails if no response arrives.
     pub async fn at_with(
         &self,
         node: usize,
@@ -170,7 +169,7 @@ impl Api {
         sent.await.map_err(|e| format!("{base}{path}: {e}"))
     }
 
-    /// Sends one request. The error tells whether it can have reached the node.
+    /// Sends one request. An error shows whether the request may have reached the node.
     pub(crate) async fn send(
         &self,
         (method, url): (Method, String),
@@ -209,10 +208,11 @@ impl Api {
         })
     }
 
-    /// A call that is safe to repeat: tries node after node until one gives an answer other than 429 or 503.
+    /// Tries each node in turn until one responds with a status other than 429 or 503. The request must be safe to
+    /// repeat.
     ///
     /// # Errors
-    /// The last error when `deadline` passes.
+    /// Returns the last error when `deadline` passes.
     pub async fn retry(
         &self,
         method: Method,
@@ -224,10 +224,11 @@ impl Api {
         sent.await.map(Answer::parsed)
     }
 
-    /// A POST with [`Self::retry`]. Typed bodies take much less CPU time, which a benchmark's client shares with the server.
+    /// Sends a POST with retries and typed bodies. These use much less CPU than `Value`, which matters because a
+    /// benchmark's client shares the server's machine.
     ///
     /// # Errors
-    /// As [`Self::retry`], and a response that is not a successful `T`.
+    /// Fails like [`Self::retry`], or if the response is not a success that parses as `T`.
     pub async fn post_typed<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -266,31 +267,31 @@ impl Api {
         Err("no node to talk to".into())
     }
 
-    /// GET from the first node.
+    /// Sends a GET request to the first node.
     ///
     /// # Errors
-    /// Transport errors in words.
+    /// Fails if no response arrives.
     pub async fn get(&self, path: &str) -> Result<Answer, String> {
         self.at(0, Method::GET, path, None).await
     }
 
-    /// POST to the first node.
+    /// Sends a POST request to the first node.
     ///
     /// # Errors
-    /// Transport errors in words.
+    /// Fails if no response arrives.
     pub async fn post(&self, path: &str, body: &Value) -> Result<Answer, String> {
         self.at(0, Method::POST, path, Some(body)).await
     }
 
-    /// PUT to the first node.
+    /// Sends a PUT request to the first node.
     ///
     /// # Errors
-    /// Transport errors in words.
+    /// Fails if no response arrives.
     pub async fn put(&self, path: &str, body: &Value) -> Result<Answer, String> {
         self.at(0, Method::PUT, path, Some(body)).await
     }
 
-    /// How many nodes it knows.
+    /// Number of nodes that the client knows.
     #[must_use]
     pub fn count(&self) -> usize {
         self.urls.len()

@@ -1,10 +1,10 @@
-//! Black-box tests of real `punctual` processes.
+//! Tests real `punctual` processes as a black box. It starts, kills and pauses nodes, and checks what clients and
+//! workers observe. It uses only the binary and its HTTP API.
 //!
-//! Purpose: start, kill and pause real nodes, talk to them over HTTP, and judge by what clients and workers saw. It knows
-//! the binary and the HTTP contract, and nothing else of the product. Callers: `jepsen/tests`, the binaries.
 //! Invariants:
-//! 1. Nothing here waits for luck: a wait polls a condition up to a wide deadline and says what it waited for.
-//! 2. Every process started here is killed when its [`cluster::Cluster`] is dropped.
+//! 1. Waits do not depend on lucky timing. Each polls a condition until a generous deadline, and names the condition if
+//!    it times out.
+//! 2. Every process is killed when its [`cluster::Cluster`] is dropped.
 
 pub mod bench;
 pub mod chaos;

@@ -1,9 +1,8 @@
-//! The network between nodes, in the test's hands: one TCP proxy in front of each node's peer listener.
+//! Lets tests cut or delay traffic between nodes, with a TCP proxy in front of each node's peer listener.
 //!
-//! Every node is reached by its peers under the address of its proxy, which reads from the handshake who connects (the
-//! calling node's number: eight bytes at offset nine) and passes bytes on. Cutting `a → b` holds back every byte on its
-//! way from node a to node b, on connections of either side, as a network does that drops packets: nothing is closed, and
-//! what was held back arrives after the healing.
+//! The proxy reads the connecting node's id from the handshake (eight bytes at offset nine). Cutting `a → b` holds back
+//! all bytes from node a to node b, whichever node opened the connection. As with dropped packets, connections stay
+//! open, and the bytes arrive once the link is restored.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,12 +15,12 @@ use tokio::sync::watch;
 
 use crate::spawn;
 
-/// Bytes of the handshake up to and with the caller's number.
+/// Length of the handshake up to and including the connecting node's id.
 const HEAD: usize = 17;
-/// Offset of the caller's number in it.
+/// Offset of the connecting node's id in the handshake.
 const CALLER: usize = 9;
 
-/// What happens to bytes from one node to another.
+/// A fault on the traffic from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     Cut,
@@ -30,7 +29,7 @@ enum Way {
 
 type Rules = BTreeMap<(u64, u64), Way>;
 
-/// The links of a cluster. Dropping it ends with the test's runtime.
+/// Controls the proxies between a cluster's nodes. The proxy tasks end with the test's runtime.
 pub struct Links {
     rules: watch::Sender<Rules>,
 }
@@ -44,10 +43,10 @@ impl Default for Links {
 }
 
 impl Links {
-    /// Puts a proxy in front of node `node`, whose peer listener is at `target`; answers the proxy's address.
+    /// Starts a proxy for `node`, whose peer listener is at `target`. Returns the proxy's address.
     ///
     /// # Errors
-    /// When no port is free.
+    /// Fails if no port is free.
     pub async fn before(&self, node: u64, target: SocketAddr) -> Result<SocketAddr, String> {
         let listener = TcpListener::bind("127.0.0.1:0")
             .await
@@ -62,20 +61,20 @@ impl Links {
         Ok(address)
     }
 
-    /// Nothing goes from `from` to `to` any more.
+    /// Blocks traffic from node `from` to node `to`.
     pub fn cut_way(&self, from: u64, to: u64) {
         self.rules.send_modify(|rules| {
             rules.insert((from, to), Way::Cut);
         });
     }
 
-    /// Nothing goes between `a` and `b` any more.
+    /// Blocks traffic between `a` and `b` in both directions.
     pub fn cut(&self, a: u64, b: u64) {
         self.cut_way(a, b);
         self.cut_way(b, a);
     }
 
-    /// Everything between `a` and `b` takes so much longer, each way.
+    /// Delays traffic between `a` and `b` in both directions.
     pub fn delay(&self, a: u64, b: u64, by: Duration) {
         self.rules.send_modify(|rules| {
             rules.insert((a, b), Way::Delayed(by));
@@ -83,7 +82,7 @@ impl Links {
         });
     }
 
-    /// Everything goes through again.
+    /// Removes all cuts and delays.
     pub fn heal(&self) {
         self.rules.send_modify(Rules::clear);
     }
@@ -115,7 +114,7 @@ async fn pass(mut caller: TcpStream, to: u64, target: SocketAddr, rules: watch::
     );
 }
 
-/// Copies one direction. The end of one side is passed on like a byte.
+/// Copies one direction of a connection. Cuts and delays apply to the end of the stream, as they do to data.
 async fn pump(
     mut reads: OwnedReadHalf,
     mut writes: OwnedWriteHalf,
@@ -137,7 +136,7 @@ async fn pump(
     }
 }
 
-/// Waits as the rules say; `false` when the test is over.
+/// Waits while the link is cut or delayed. Returns `false` if the test is over.
 async fn let_through(from: u64, to: u64, rules: &mut watch::Receiver<Rules>) -> bool {
     loop {
         let way = rules.borrow_and_update().get(&(from, to)).copied();

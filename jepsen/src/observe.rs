@@ -1,4 +1,5 @@
-//! What tests look at: how far nodes are, what they hold, what workers did with it.
+//! Provides the API requests that the black-box tests share: reading nodes' state, submitting jobs, and acting as a
+//! worker.
 
 use std::time::Duration;
 
@@ -9,22 +10,22 @@ use crate::cluster::Cluster;
 use crate::http::{Answer, Api};
 use crate::wait;
 
-/// Executions of the default tenant.
+/// The API path of the default tenant's executions.
 pub const EXECUTIONS: &str = "/v1/tenants/default/executions";
-/// Schedules of the default tenant.
+/// The API path of the default tenant's schedules.
 pub const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-/// A number in a node's own view of the cluster, such as `applied_index`.
+/// Reads a numeric field, such as `applied_index`, from a node's own view of the cluster status.
 pub async fn figure(api: &Api, node: usize, name: &str) -> Option<u64> {
     let path = "/v1/cluster?consistency=stale";
     let answer = api.at(node, Method::GET, path, None).await.ok()?;
     answer.body.get(name)?.as_u64()
 }
 
-/// Waits until `nodes` have applied the same index; answers it. Nothing may be written meanwhile.
+/// Waits until `nodes` have all applied the same log index, and returns it. Nothing may be written meanwhile.
 ///
 /// # Errors
-/// When they have not in time.
+/// Fails if `deadline` passes.
 pub async fn agree(api: &Api, nodes: &[usize], deadline: Duration) -> Result<u64, String> {
     let same = || async {
         let mut found = None;
@@ -41,11 +42,10 @@ pub async fn agree(api: &Api, nodes: &[usize], deadline: Duration) -> Result<u64
     Ok(index)
 }
 
-/// Everything that lists of one node show, from what it has (`consistency=stale`): schedules, executions with payloads,
-/// queues, tenants.
+/// Lists one node's local state (`consistency=stale`): schedules, executions with payloads, queues and tenants.
 ///
 /// # Errors
-/// When a page is refused.
+/// Fails if a request fails.
 pub async fn holdings(api: &Api, node: usize) -> Result<Vec<Value>, String> {
     let mut all = Vec::new();
     for list in [
@@ -68,10 +68,10 @@ pub async fn holdings(api: &Api, node: usize) -> Result<Vec<Value>, String> {
     Ok(all)
 }
 
-/// Submits an execution under its own id, wherever a node takes it, until one says yes.
+/// Submits an execution, retrying on each node in turn. Give `body` an execution id to make the retries safe.
 ///
 /// # Errors
-/// When none does in time, or the answer is a refusal.
+/// Fails on a timeout, or if the request is rejected.
 pub async fn submit(api: &Api, body: &Value) -> Result<Value, String> {
     let answer = api
         .retry(Method::POST, EXECUTIONS, Some(body), wait::WIDE)
@@ -79,10 +79,10 @@ pub async fn submit(api: &Api, body: &Value) -> Result<Value, String> {
     answer.success()
 }
 
-/// Puts a schedule.
+/// Creates or replaces a schedule, with retries.
 ///
 /// # Errors
-/// As [`submit`].
+/// See [`submit`].
 pub async fn put_schedule(api: &Api, id: &str, body: &Value) -> Result<Value, String> {
     let path = format!("{SCHEDULES}/{id}");
     let answer = api
@@ -91,10 +91,10 @@ pub async fn put_schedule(api: &Api, id: &str, body: &Value) -> Result<Value, St
     answer.success()
 }
 
-/// Claims up to `max` executions of `queue`, waiting up to `wait_ms`.
+/// Claims up to `max` executions from `queue`, waiting up to `wait_ms`. The result may be empty.
 ///
 /// # Errors
-/// When no node answers with leases (perhaps none) in time.
+/// Fails on a timeout, or if the request is rejected.
 pub async fn claim(
     api: &Api,
     queue: &str,
@@ -112,10 +112,10 @@ pub async fn claim(
     Ok(leases["leases"].as_array().cloned().unwrap_or_default())
 }
 
-/// A report of one lease (`leases:complete` and its like) at node `node`; answers the whole answer.
+/// Sends the lease request `call`, such as `complete` or `renew`, to `node`. Returns the full response.
 ///
 /// # Errors
-/// Transport errors in words.
+/// Fails if no response arrives.
 pub async fn report(
     api: &Api,
     node: usize,
@@ -132,10 +132,10 @@ pub async fn report(
     api.at(node, Method::POST, &path, Some(&body)).await
 }
 
-/// Completes a lease wherever a node takes it; answers its result.
+/// Completes a lease on any node that accepts the request, and returns the lease's result.
 ///
 /// # Errors
-/// When none does in time.
+/// Fails if no node accepts it in time.
 pub async fn complete(api: &Api, worker: &str, lease: &Value) -> Result<Value, String> {
     let done = || async {
         for node in 0..api.count() {
@@ -150,10 +150,10 @@ pub async fn complete(api: &Api, worker: &str, lease: &Value) -> Result<Value, S
     Ok(result)
 }
 
-/// Stops `nodes` with SIGTERM and checks their data offline: each is sound, and nothing of the log is missing in it.
+/// Stops `nodes` with SIGTERM, and checks each node's data offline with `store verify`.
 ///
 /// # Errors
-/// What was found.
+/// Fails if a node does not exit cleanly, or its data is inconsistent.
 pub async fn stop_and_verify(cluster: &mut Cluster, nodes: &[usize]) -> Result<(), String> {
     for node in nodes {
         cluster.signal(*node, "TERM")?;

@@ -1,16 +1,17 @@
-//! Ports for processes that bind them later, or again after a kill. The tests of the product's crates include this file.
+//! Reserves TCP ports for test processes that bind them later, or again after a restart. The product crates' tests also
+//! include this file.
 //!
-//! A port that the kernel handed out and got back is handed out again, to a listener or a caller, sooner than one thinks. So these
-//! lie below the kernel's range. Other threads and other tests on the machine keep away from one while its UDP twin is bound.
+//! The ports lie below the ephemeral range, because the kernel quickly reuses ephemeral ports. Binding the UDP port
+//! with the same number acts as a lock against other tests on the machine.
 
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The scripts take theirs from 20,000 on.
+/// The first port to use. The scripts use ports from 20,000 upwards.
 const FIRST: u32 = 10_000;
 const COUNT: u32 = 10_000;
 
-/// A TCP port on loopback that nobody else is given until this is dropped.
+/// A loopback TCP port, reserved until this value is dropped.
 #[derive(Debug)]
 pub struct Port {
     pub address: SocketAddr,
@@ -18,10 +19,11 @@ pub struct Port {
 }
 
 impl Port {
-    /// Takes them in turn, so that what is left of one test does not call the nodes of the next.
+    /// Reserves the next free port. Ports rotate, so that one test's leftover clients do not reach the next test's
+    /// nodes.
     ///
     /// # Errors
-    /// When all are taken.
+    /// Fails if all ports are in use.
     pub fn reserve() -> Result<Self, String> {
         static TRIED: AtomicU32 = AtomicU32::new(0);
         let begin = std::process::id() % 100 * 100;
@@ -29,7 +31,8 @@ impl Port {
             let number = FIRST + (begin + TRIED.fetch_add(1, Ordering::Relaxed)) % COUNT;
             let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(number).ok()?));
             let _twin = UdpSocket::bind(address).ok()?;
-            // Asked by calling: a trial listener could live on for a moment in a child that another thread is starting.
+            // Probe by connecting, not by listening: a child that another thread is forking could briefly inherit the
+            // listener.
             let is_refused = TcpStream::connect(address).is_err();
             is_refused.then_some(Self { address, _twin })
         };

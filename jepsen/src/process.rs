@@ -1,6 +1,7 @@
-//! Starts and stops the process of one node. The black-box tests, the benchmarks and the chaos runs all use it.
+//! Starts and stops the process of one node.
 //!
-//! Invariant: a signal goes only to a child that has not been waited for, so never to another process that reuses its id.
+//! Invariant: signals go only to a child that has not been reaped, so they never reach another process that reuses its
+//! id.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! What a process used, from `/proc`.
+//! Measures a process's CPU time, memory and disk use, mostly from `/proc`.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ pub struct Usage {
     pub rss_bytes: u64,
 }
 
-/// Reads the usage of `pid`; zeros when it is gone.
+/// Reads the usage of process `pid`. Returns zeros if it has exited.
 #[must_use]
 pub fn usage(pid: u32) -> Usage {
     Usage {
@@ -20,14 +20,14 @@ pub fn usage(pid: u32) -> Usage {
     }
 }
 
-/// From the clock of the process: `/proc` counts in steps of 10 ms.
+/// Reads the process's CPU clock, because `/proc` has a resolution of only 10 ms.
 fn cpu_ms(pid: u32) -> Option<u64> {
     let pid = nix::unistd::Pid::from_raw(pid.try_into().ok()?);
     let used = nix::time::clock_getcpuclockid(pid).ok()?.now().ok()?;
     std::time::Duration::from(used).as_millis().try_into().ok()
 }
 
-/// The part of a node's processor time that RocksDB's threads for compaction took, in milliseconds.
+/// The CPU time used by a node's RocksDB compaction threads, in milliseconds.
 #[must_use]
 pub fn compaction_ms(pid: u32) -> u64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
@@ -41,7 +41,7 @@ pub fn compaction_ms(pid: u32) -> u64 {
     used.sum()
 }
 
-/// The most resident memory that `pid` has had.
+/// The peak resident memory of process `pid`.
 #[must_use]
 pub fn peak_rss_bytes(pid: u32) -> Option<u64> {
     status_bytes(pid, "VmHWM:")
@@ -54,7 +54,7 @@ fn status_bytes(pid: u32, field: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// Bytes of all files below `dir`.
+/// The total size of all files under `dir`, in bytes.
 #[must_use]
 pub fn bytes_below(dir: &std::path::Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else {
@@ -80,7 +80,7 @@ pub fn load_average() -> f64 {
         .unwrap_or(0.0)
 }
 
-/// The processor's name and how many of it there are.
+/// The number of CPUs and their model name.
 #[must_use]
 pub fn machine() -> String {
     let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

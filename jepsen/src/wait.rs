@@ -1,17 +1,17 @@
-//! Waiting with a deadline.
+//! Polls a condition until it holds or a deadline passes.
 
 use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// How long a black-box condition may take before it counts as failed: wide, because the machine may be loaded.
+/// The default timeout for a test's waits. It is generous, because the machine may be busy.
 pub const WIDE: Duration = Duration::from_secs(60);
 
-/// Polls `condition` until it gives a value; answers it with how long that took.
+/// Polls `condition` until it returns a value. Returns that value and the elapsed time.
 ///
 /// # Errors
-/// What was waited for, when `deadline` passes.
+/// Returns an error that names `what` when `deadline` passes.
 pub async fn until<T, F, Fut>(
     what: &str,
     deadline: Duration,

@@ -1,4 +1,4 @@
-//! Workers that keep a record of what they were given, for judging afterwards.
+//! Runs test workers that record every lease that they receive, for checking afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,29 +15,29 @@ use crate::http::Api;
 use crate::spawn;
 use crate::wait;
 
-/// How long a call may take before its worker asks another node: a stopped process answers nothing.
+/// Time after which a worker retries on another node, because a suspended node never responds.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// One lease as a worker saw it.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// Who got it.
+    /// The id of the worker that received the lease.
     pub worker: String,
     pub execution: String,
-    /// Its schedule, if it has one.
+    /// The execution's schedule, if it has one.
     pub schedule: Option<String>,
-    /// Its nominal time.
+    /// The execution's scheduled time.
     pub nominal_at: Option<String>,
     pub attempt: u64,
     /// The fencing token.
     pub token: u64,
-    /// When this harness got it.
+    /// When the worker received the lease.
     pub at: Instant,
-    /// What the server said to its completion: `ok`, `lease_lost`, or `unknown` when no answer came.
+    /// The result of completing the lease: `ok`, `lease_lost`, or `unknown` if no response arrived.
     pub completion: &'static str,
 }
 
-/// Workers that claim from one queue and complete at once, over all nodes, through faults.
+/// Workers that claim jobs from one queue and complete them immediately. They switch nodes when a request fails.
 pub struct Watchers {
     seen: Arc<Mutex<Vec<Seen>>>,
     refused: Arc<Mutex<BTreeMap<usize, (Instant, String)>>>,
@@ -69,10 +69,10 @@ impl Watchers {
         }
     }
 
-    /// Waits for an execution that was leased after `since` and completed; answers how long after.
+    /// Waits until an execution leased after `since` has completed. Returns the time from `since` to that lease.
     ///
     /// # Errors
-    /// When there is none within `deadline`.
+    /// Fails if there is none within `deadline`.
     pub async fn fires_after(
         &self,
         since: Instant,
@@ -90,7 +90,7 @@ impl Watchers {
         Ok(gap)
     }
 
-    /// The last claim of each worker that failed, for the report of a test that waits in vain.
+    /// Describes each worker's last failed claim, for the message of a test that times out.
     pub async fn refused(&self) -> String {
         let refused = self.refused.lock().await;
         let lines = refused
@@ -99,12 +99,12 @@ impl Watchers {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// What was seen so far.
+    /// The leases recorded so far.
     pub async fn seen(&self) -> Vec<Seen> {
         self.seen.lock().await.clone()
     }
 
-    /// Stops the workers and answers all they saw.
+    /// Stops the workers, and returns all recorded leases.
     pub async fn finish(self) -> Vec<Seen> {
         self.stop.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -137,7 +137,7 @@ async fn work(
                 call += 1;
                 answer.body["leases"].as_array().cloned()
             }
-            // The same request again, elsewhere: it answers what the lost answer said.
+            // Retry on the next node with the same request id, which returns the leases of a lost response.
             refusal => {
                 let said = refusal.map_or_else(|e| e, |a| format!("{}: {}", a.status, a.body));
                 let said = format!("request {call} at node {}: {said}", node % api.count() + 1);
@@ -173,7 +173,7 @@ async fn complete(
         .collect();
     let body = json!({"worker_id": worker, "leases": items});
     let mut results = Vec::new();
-    // A lease call may be repeated as it is: the same report gets the same answer.
+    // Lease reports are idempotent, so retrying is safe.
     for _ in 0..200 {
         let answer = api
             .at(*node, Method::POST, "/v1/leases:complete", Some(&body))
@@ -209,7 +209,7 @@ fn text(value: &Value) -> Option<String> {
     value.as_str().map(str::to_owned)
 }
 
-/// Executions by (schedule, nominal time): more than one under a key is an occurrence created twice.
+/// Groups execution ids by schedule and scheduled time. Several ids in one group mean a duplicated occurrence.
 #[must_use]
 pub fn by_occurrence(seen: &[Seen]) -> BTreeMap<(String, String), Vec<String>> {
     let mut found: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The drill: a backup under load, everything destroyed, a new cluster from the backup, compared with what was acknowledged.
+//! Tests disaster recovery: takes a backup under load, destroys the cluster, restores it, and compares the result with
+//! the acknowledged writes.
 
 #![allow(
     clippy::expect_used,
@@ -34,7 +35,7 @@ async fn created(api: &Api) -> u64 {
     found["status"]["created_count"].as_u64().unwrap_or(0)
 }
 
-/// What was acknowledged: the execution as the answer showed it, and the log index at which it was written.
+/// The acknowledged submissions: each execution as returned by the API, and the log index of its write.
 type Acked = Arc<Mutex<Vec<(Value, u64)>>>;
 
 /// Submits until the nodes are gone. Nobody claims the queue, so each execution stays as it is.
@@ -47,7 +48,7 @@ async fn load(api: &Api, acked: &Acked) {
             let answer = api.at(i % 3, Method::POST, EXECUTIONS, Some(&body)).await?;
             let index = answer.number("x-log-index").ok_or("no index")?;
             let mut made = answer.success()?;
-            // Answers to writes leave the payload out, and say so.
+            // Responses to writes omit the payload, and indicate that with the `view` field.
             made["payload"] = body["payload"].clone();
             made.as_object_mut().ok_or("no object")?.remove("view");
             acked.lock().map_err(|e| e.to_string())?.push((made, index));
@@ -57,7 +58,7 @@ async fn load(api: &Api, acked: &Acked) {
     .await;
 }
 
-/// Takes a backup in the middle of the load, then destroys every node. Answers the backup, with its index.
+/// Takes a backup under load, and then destroys every node. Returns the backup's path and log index.
 async fn back_up_and_destroy(cluster: &mut Cluster, shelf: &Path, acked: &Acked) -> (String, u64) {
     let enough =
         |count: usize| move || async move { (acked.lock().ok()?.len() > count).then_some(()) };
@@ -82,7 +83,7 @@ async fn back_up_and_destroy(cluster: &mut Cluster, shelf: &Path, acked: &Acked)
     (path, made["log_index"].as_u64().expect("an index"))
 }
 
-/// Everything that was acknowledged up to `index` is there as it was, and nothing that came later.
+/// Asserts that all writes acknowledged up to `index` exist unchanged, and that no later write exists.
 async fn assert_exact(api: &Api, acked: &[(Value, u64)], index: u64) {
     let mut kept = 0;
     for (made, at) in acked {
@@ -105,7 +106,7 @@ async fn assert_exact(api: &Api, acked: &[(Value, u64)], index: u64) {
     assert!(kept > 200 && lost > 0);
 }
 
-/// Two more nodes join the first one, empty and under numbers that were there before. Answers the places of all three.
+/// Adds two empty nodes to the restored node, reusing the old node ids. Returns the indexes of all three.
 async fn grow(cluster: &mut Cluster) -> Vec<usize> {
     let mut nodes = vec![0];
     for id in [2, 3] {
@@ -170,7 +171,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     let acked = acked.lock().expect("no panic").clone();
     assert_exact(&api, &acked, index).await;
 
-    // Its old worker is refused; another one gets it under a higher token.
+    // The lease from before the backup is rejected, and another worker gets the job with a higher fencing token.
     let word = complete(&api, "w", &old).await.expect("an answer");
     let expired = (&json!("lease_lost"), &json!("lease_expired"));
     assert_eq!((&word["status"], &word["reason"]), expired, "{word}");
@@ -210,7 +211,7 @@ async fn a_backup_that_does_not_fit_leaves_nothing_behind() {
         .await
         .expect("a submission");
     let shelf = cluster.dir().join("backups");
-    // Files end after one block, as on a disk that is full.
+    // Limit files to one block, to imitate a full disk.
     let shell = "trap '' XFSZ; ulimit -f 1; exec \"$0\" \"$@\"";
     let out = Command::new("sh")
         .args(["-c", shell])

@@ -1,4 +1,4 @@
-//! The chaos tool as its users have it: against a cluster that is there, with commands of their own.
+//! Tests the chaos tool as users run it: against an existing cluster, with their own fault commands.
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use jepsen::cluster::{Cluster, TOKEN};
 
-/// Exit code and all that it printed.
+/// Runs the chaos tool, and returns its exit code and combined output.
 fn chaos(words: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
     let output = command

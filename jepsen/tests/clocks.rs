@@ -1,4 +1,4 @@
-//! A node that starts with a wrong wall clock, which is set right later.
+//! Tests a node that starts with a wrong wall clock, which is corrected later.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
@@ -20,7 +20,7 @@ fn crash(cluster: &mut Cluster) {
     cluster.spawn_as(0, node, &[]).expect("a process");
 }
 
-/// The leader's clock, once it is confirmed or not, as wanted.
+/// Waits until the `confirmed` flag of the leader's clock has the given value, and returns the clock status.
 async fn clock(api: &Api, confirmed: bool) -> Value {
     let look = || async {
         let answer = api.at(0, Method::GET, "/v1/cluster", None).await.ok()?;
@@ -64,7 +64,7 @@ async fn a_crash_makes_a_node_forget_neither_its_time_nor_a_correction() {
         .expect("a number");
     assert!(by.abs_diff(-7_200_000) < 60_000, "{by}");
     crash(&mut cluster);
-    // What was kept a moment before the crash may be the old reading or the new: an operator's word covers both.
+    // The time saved just before the crash may be from before or after the correction. `accept-clock` handles both.
     api.retry(Method::POST, "/v1/cluster:accept-clock", None, WIDE)
         .await
         .expect("an answer");

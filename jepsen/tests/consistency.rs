@@ -1,4 +1,4 @@
-//! Reads on every node: what was written anywhere is seen everywhere; stale reads say how stale; lists agree.
+//! Tests read consistency: every node sees every write, stale reads report their age, and all nodes' lists agree.
 
 #![allow(
     clippy::expect_used,
@@ -14,7 +14,8 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-/// Writes at `writer` and reads on every node, at once: by default, by the write's index, and as stale after that.
+/// Writes on node `writer`, and immediately reads on every node: first with default consistency, then stale with
+/// `min_index`.
 async fn written_and_read(api: &Api, writer: usize, i: usize) {
     let id = format!("x-{writer}-{i}");
     let body = json!({"execution_id": id, "kind": "k", "queue": "q", "payload": {"i": i}});
@@ -54,7 +55,7 @@ async fn what_is_written_on_one_node_is_read_on_every_node() {
         }
     }
     eprintln!("60 writes, 360 reads in {:?}", begun.elapsed());
-    // Schedules: replaced on one node, deleted on another; each next read sees it.
+    // Replace or delete schedules on one node, and check that the next read on another node sees the change.
     for i in 0..10 {
         let path = format!("{SCHEDULES}/s{}", i % 4);
         let body = json!({"rule": {"cron": "0 9 * * *"}, "kind": format!("k{i}")});
@@ -69,7 +70,7 @@ async fn what_is_written_on_one_node_is_read_on_every_node() {
             assert_eq!(read.expect("an answer").status, 404);
         }
     }
-    // Work that was claimed and completed through whichever node.
+    // Claims and completions work through any node.
     let leases = claim(&api, "q", "w", (20, 0, 60_000))
         .await
         .expect("leases");
@@ -92,7 +93,7 @@ async fn what_is_written_on_one_node_is_read_on_every_node() {
             "node {node}"
         );
     }
-    // An index that is far ahead is not waited for for ever.
+    // A read whose `min_index` is far ahead fails instead of waiting forever.
     let far = format!("{EXECUTIONS}?consistency=stale&min_index=1000000000");
     let begun = Instant::now();
     let refused = api.at(0, Method::GET, &far, None).await.expect("an answer");

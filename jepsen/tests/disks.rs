@@ -1,4 +1,5 @@
-//! Disks that forget, lie or were restored: the node that has one stops and says what to do, and nothing acknowledged is lost.
+//! Tests full and corrupted disks, and disks restored from an old copy. The affected node must stop with advice for the
+//! operator, and no acknowledged write may be lost.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -16,7 +17,7 @@ use jepsen::wait::{self, WIDE};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-/// Text that does not compress, so that rows fill tables.
+/// Returns text that compresses poorly, so that the rows fill RocksDB's table files.
 fn noise(seed: usize) -> String {
     let mut state = seed as u64 + 1;
     let mut next = || {
@@ -50,7 +51,7 @@ async fn assert_kept(api: &Api, node: usize, name: &str, count: usize) {
     }
 }
 
-/// Waits until node `i` has ended by itself; the end of its log.
+/// Waits for node `i` to exit with code 70, and returns the last lines of its log.
 async fn stopped(cluster: &mut Cluster, i: usize) -> String {
     let code = cluster.exited(i, Duration::from_secs(30)).await;
     assert_eq!(code, Ok(70), "{}", cluster.log_tail(i));
@@ -130,7 +131,7 @@ async fn assert_last_kept(api: &Api, id: &str) {
     assert!(kept.is_ok_and(|answer| answer.ok()), "{id} is lost");
 }
 
-/// Runs what is added to it with a small, empty disk of its own at `dir`.
+/// Returns a wrapper command that mounts a small private tmpfs at `dir`, and then runs its arguments.
 fn on_a_small_disk(dir: &Path, size: &str) -> Command {
     let mut command = Command::new("unshare");
     command
@@ -181,7 +182,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
             let _may_fail =
                 tokio::time::timeout(Duration::from_millis(300), submit(&api, &body)).await;
         }
-        // Without a majority the last one has nothing to write.
+        // Expect only two full disks: without a majority, the third node has nothing to write.
         ((0..3)
             .filter(|i| cluster.log_has(*i, "the disk is full"))
             .count()
@@ -254,14 +255,14 @@ async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() 
     );
 }
 
-/// A compaction may meet the damage before any read does; the next write or flush fails then.
+/// Whether a compaction hit the corruption before any read did, which makes the next write or flush fail.
 fn compaction_met_it(cluster: &Cluster, node: usize) -> bool {
     cluster.log_has(node, "corrupt data: write") || cluster.log_has(node, "corrupt data: flush")
 }
 
-/// Stops a node and flips a bit in its largest table.
+/// Stops a node, and flips a bit in its largest SST file.
 async fn damage(cluster: &mut Cluster, ill: usize) {
-    // A planned stop writes everything to tables.
+    // A graceful shutdown flushes all data to SST files.
     cluster.signal(ill, "TERM").expect("a signal");
     cluster.exited(ill, WIDE).await.expect("a stop");
     let table = largest_table(&cluster.data_dir(ill));
@@ -277,7 +278,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
     let api = cluster.api().expect("a client");
     write(&api, "e", 300).await;
-    // The leader itself reads the rows of an operation.
+    // Start a bulk operation, so that the leader itself has to read the rows.
     let cancel =
         json!({"action": "cancel", "filter": {"queue": "q", "state": ["ready"]}, "rate": 20});
     let begun = api
@@ -319,7 +320,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     );
 }
 
-/// The largest table of a node's state.
+/// The largest SST file of a node's state database.
 fn largest_table(data: &Path) -> PathBuf {
     let generations = fs::read_dir(data.join("state")).expect("the state");
     let mut tables = Vec::new();

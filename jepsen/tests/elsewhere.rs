@@ -1,4 +1,5 @@
-//! Two stories that users of other schedulers told, which need three real nodes: answers lost with a leader, and the top of the hour.
+//! Tests two problems reported by users of other schedulers: responses lost in a leader crash, and a burst of schedules
+//! at the top of the hour. Both need three real nodes.
 
 #![allow(
     clippy::expect_used,
@@ -22,10 +23,10 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
-/// Tenants that each submit one execution a second while the herd fires.
+/// Number of other tenants, each of which submits one execution per second during the burst.
 const OTHERS: u64 = 50;
 
-/// A call that is repeated until it has an answer, which must be a good one.
+/// Retries a request until it gets a response, which must be a success.
 async fn good(api: &Api, method: Method, path: &str, body: Option<&Value>) -> Value {
     let answer = api.retry(method, path, body, WIDE).await;
     answer.and_then(|a| a.success()).expect(path)
@@ -36,7 +37,7 @@ async fn count(api: &Api, list: &str) -> usize {
     page["items"].as_array().expect("a page").len()
 }
 
-/// Submits one execution to a queue of its own, and answers the report that names its lease.
+/// Submits one execution to `queue` and claims it. Returns the request body for reporting on its lease.
 async fn leased(api: &Api, queue: &str) -> Value {
     let body = json!({"execution_id": queue, "kind": "k", "queue": queue});
     good(api, Method::POST, EXECUTIONS, Some(&body)).await;
@@ -49,7 +50,8 @@ async fn leased(api: &Api, queue: &str) -> Value {
     }]})
 }
 
-/// The calls of one round: create, trigger, complete, cancel, bulk replay. Each has a queue that ends with the round's number.
+/// Prepares one round's requests: create, trigger, complete, cancel and bulk replay. Their objects' names end with the
+/// round's number.
 async fn calls(api: &Api, round: u64) -> [(String, Value); 5] {
     let mut dead = leased(api, &format!("dead-{round}")).await;
     dead["leases"][0]["error"] = json!({"type": "Ordered", "message": "no"});
@@ -72,7 +74,8 @@ async fn calls(api: &Api, round: u64) -> [(String, Value); 5] {
     ]
 }
 
-/// `None`: no answer, or one that says to try again. Reports need no key.
+/// Sends a request with an idempotency key, which lease reports do not need. Returns the body and whether it was
+/// replayed, or `None` if the request must be retried.
 async fn keyed(
     api: &Api,
     node: usize,
@@ -101,7 +104,7 @@ async fn calls_that_are_cut_off_with_their_leader_and_repeated_elsewhere_act_onc
     for round in 0..rounds {
         let (calls, key) = (calls(&api, round).await, round.to_string());
         let leader = cluster.leader(WIDE).await.expect("a leader");
-        // The cut comes before, while or after the calls are committed.
+        // Vary the delay, so that the leader dies before, during or after the commit.
         let sent = join_all(calls.iter().map(|call| keyed(&api, leader, call, &key)));
         let cut = Duration::from_millis(round % 5);
         let _never_read = timeout(cut, sent).await;
@@ -148,7 +151,7 @@ async fn calls_that_are_cut_off_with_their_leader_and_repeated_elsewhere_act_onc
     );
 }
 
-/// 10,000 schedules of one tenant and 10,000 of 199 others, all due at `at`.
+/// Creates 10,000 schedules for one tenant and 10,000 for 199 others, all due at `at`.
 async fn herd(api: &Api, at: u64) {
     let of_tenant = async |tenant: usize| {
         let path = format!("/v1/tenants/t{tenant}");
@@ -179,7 +182,8 @@ async fn herd(api: &Api, at: u64) {
     }
 }
 
-/// Claims and completes until `is_done`; a claim that is lost comes again under its request id.
+/// Claims and completes jobs until `is_done` is set. A claim whose response is lost is retried with the same request
+/// id.
 async fn work(
     api: &Api,
     worker: usize,

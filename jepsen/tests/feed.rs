@@ -1,4 +1,4 @@
-//! The change feed over real connections and elections; lists with many rows behind them.
+//! Tests the change feed across reconnects and elections, and the speed of list endpoints with many rows.
 
 #![allow(
     clippy::expect_used,
@@ -28,7 +28,7 @@ async fn enable(api: &Api) {
     until("the feed is on", WIDE, put).await.expect("in time");
 }
 
-/// One life of a consumer: it takes up to `most` events from a stream, and forgets whatever else has arrived.
+/// Runs one consumer connection. It reads up to `most` events, and discards any others that have arrived.
 async fn consume(
     client: &reqwest::Client,
     url: &str,
@@ -102,7 +102,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
         while seen.len() < BATCHES * ITEMS {
             lives += 1;
             let life = consume(&client, &urls[dice.below(3)], dice.below(14), &mut seen);
-            // From a millisecond to a minute: it also dies while it connects or waits.
+            // Kill the consumer after a millisecond to a minute, so that it also dies while connecting or waiting.
             let _killed = timeout(Duration::from_millis(1 << dice.below(17)), life).await;
             sleep(Duration::from_millis(5)).await;
         }
@@ -140,7 +140,7 @@ async fn every_list_answers_in_bounded_time_with_a_million_rows() {
     let cluster = Cluster::start(1, "").await.expect("a node that starts");
     let api = cluster.api().expect("a client");
     enable(&api).await;
-    // Each leaves an audit record.
+    // Each of these writes also creates an audit record.
     let (calendar, empty) = ("/v1/tenants/default/calendars/bank", json!({}));
     assert!(api.put(calendar, &empty).await.expect("an answer").ok());
     put_schedules(
@@ -154,7 +154,7 @@ async fn every_list_answers_in_bounded_time_with_a_million_rows() {
     submit_batches(&api, "q", rows, |_| None)
         .await
         .expect("executions");
-    // Each replaces the one before it, which becomes history.
+    // Each execution replaces the previous one, which moves into the history.
     let item = json!({"kind": "k", "unique": {"key": "k", "on_conflict": "replace"}});
     let (batch, body) = (
         format!("{EXECUTIONS}:batch"),
@@ -186,7 +186,7 @@ async fn every_list_answers_in_bounded_time_with_a_million_rows() {
         if !has("page_size") || path.contains('{') {
             continue;
         }
-        // The worst filter is one that finds nothing.
+        // A filter that matches nothing is the slowest case.
         let query = [("kind", "none"), ("id", "none"), ("after", "oldest")]
             .into_iter()
             .filter(|(name, _)| has(name));

@@ -1,4 +1,4 @@
-//! Chained schedules, batches and runs on every host, on real nodes whose leaders are killed.
+//! Tests chained schedules, batches and runs on every host, on real nodes whose leaders are killed.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
@@ -50,12 +50,12 @@ async fn get(api: &Api, path: &str) -> Value {
     send(api, Method::GET, path, None, &[]).await
 }
 
-/// For a request that is safe to repeat.
+/// Sends a POST request that is safe to repeat, with retries.
 async fn post(api: &Api, path: &str, body: &Value) -> Value {
     send(api, Method::POST, path, Some(body), &[]).await
 }
 
-/// For a request that needs an idempotency key to take effect only once.
+/// Sends a POST request with an idempotency key, so that it takes effect only once despite retries.
 async fn post_once(api: &Api, path: &str, body: Option<&Value>) -> Value {
     let key = unique();
     send(api, Method::POST, path, body, &[("idempotency-key", &key)]).await

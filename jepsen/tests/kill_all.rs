@@ -1,4 +1,4 @@
-//! All nodes killed at once: what was acknowledged is there, and limits, leases, pauses and overlap hold as before.
+//! Tests killing all nodes at once. Acknowledged writes, limits, leases, pauses and overlap policies must survive.
 
 #![allow(
     clippy::expect_used,
@@ -33,7 +33,7 @@ async fn kill_and_start_all(cluster: &mut Cluster) {
     );
 }
 
-/// A submission with an idempotency key and no id of its own; the id it got.
+/// Submits an execution with an idempotency key. Returns its generated id, and whether the response was replayed.
 async fn keyed(api: &Api, node: usize, key: &str) -> Result<(String, bool), String> {
     let body = json!({"kind": "k", "queue": "kept", "payload": {"key": key}});
     let headers = [("idempotency-key", key)];
@@ -82,7 +82,7 @@ async fn acknowledged_writes_survive_the_death_of_all_nodes() {
                 "{id} was acknowledged and is lost: {}",
                 read.body
             );
-            // Some only: each is a write of its own.
+            // Repeat only every tenth submission, because each repeat costs a write.
             if n % 10 == 0 {
                 let (again, replayed) = keyed(&api, (n + 1) % 3, key).await.expect("an answer");
                 assert_eq!((&again, replayed), (id, true), "{key}");
@@ -92,14 +92,14 @@ async fn acknowledged_writes_survive_the_death_of_all_nodes() {
     }
 }
 
-/// What `queue` holds, by its statistics.
+/// The backlog counts from the statistics of `queue`.
 async fn backlog(api: &Api, queue: &str) -> Value {
     let path = format!("/v1/queues/{queue}/stats");
     let answer = api.retry(Method::GET, &path, None, WIDE).await;
     answer.expect("an answer").success().expect("statistics")["backlog"].clone()
 }
 
-/// What `overlap: skip` has decided for the schedule `tick`: created, skipped.
+/// The numbers of created and overlap-skipped occurrences of the schedule `tick`.
 async fn decided(api: &Api) -> (u64, u64) {
     let path = format!("{SCHEDULES}/tick");
     let answer = api.retry(Method::GET, &path, None, WIDE).await;
@@ -112,8 +112,11 @@ async fn decided(api: &Api) -> (u64, u64) {
     )
 }
 
-/// One execution of `tick` is leased for ten minutes; two of five with key `tight` (limit 2) and three of six in queue
-/// `narrow` (limit 3) are leased; queue `halted` is paused with one in it.
+/// Creates the state that must survive, and returns the three groups of leases:
+/// - One execution of the schedule `tick` is leased for ten minutes.
+/// - Two of five executions with the key `tight` (limit 2) are leased.
+/// - Three of six executions in the queue `narrow` (limit 3) are leased.
+/// - The queue `halted` is paused, with one execution.
 async fn set_up(api: &Api) -> (Value, Vec<Value>, Vec<Value>) {
     for (path, body) in [
         ("/v1/tenants/default/keys/tight", json!({"max_leased": 2})),
@@ -162,7 +165,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
     kill_and_start_all(&mut cluster).await;
     let api = cluster.api().expect("a client");
 
-    // Nothing more than the limits allow, and nothing of the paused queue.
+    // The limits and the pause still prevent further leases.
     for queue in ["keyed", "narrow", "halted"] {
         let more = claim(&api, queue, "greedy", (10, 1_000, 10_000)).await;
         let more = more.expect("an answer");
@@ -177,7 +180,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         .await
         .expect("skips");
     assert_eq!(after.0, before.0, "overlap counts what was running before");
-    // The leases live: renewed, and completed by those who hold them.
+    // The leases are still valid: their holder can renew and complete them.
     for lease in tight.iter().chain(&narrow).chain([&running]) {
         let renewed = report(&api, 1, "renew", "runner", lease).await;
         let renewed = renewed.expect("an answer").success().expect("well-formed");
@@ -187,7 +190,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         let done = complete(&api, "runner", lease).await.expect("an answer");
         assert_eq!(done["status"], "ok", "{done}");
     }
-    // The slots are free again, all of them and no more.
+    // Exactly the configured number of slots is free again.
     let tight = claim(&api, "keyed", "next", (10, 2_000, 60_000)).await;
     let narrow = claim(&api, "narrow", "next", (10, 2_000, 60_000)).await;
     assert_eq!(tight.expect("an answer").len(), 2);
@@ -198,7 +201,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         (&json!(2), &json!(1)),
         "{left}"
     );
-    // And the schedule goes on.
+    // The schedule creates executions again.
     let goes_on = || async { (decided(&api).await.0 > before.0).then_some(()) };
     wait::until("the next occurrence", WIDE, goes_on)
         .await
@@ -223,7 +226,7 @@ async fn an_offline_check_after_a_kill_names_what_is_only_in_the_log() {
         .await
         .expect("a submission");
     }
-    // Before the first flush, which comes after ten seconds.
+    // Kill the node before its first flush, which happens after ten seconds.
     cluster.kill(0);
     let (code, found) = cluster.verify(0).expect("a report");
     assert_eq!((code, &found["sound"]), (0, &json!(true)), "{found}");

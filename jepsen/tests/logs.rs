@@ -1,4 +1,4 @@
-//! Live logs with real processes: `punctual worker`, the CLI, a leader kill, and nginx in front of the nodes.
+//! Tests live job logs with `punctual worker` and the CLI, including across a leader crash and through nginx.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -13,7 +13,7 @@ use jepsen::wait::{WIDE, until};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-/// Defines `gate NAME`, which waits until the test creates that file.
+/// Defines the shell function `gate NAME`, which waits until the test creates the file `NAME`.
 const GATE: &str = "gate() { while [ ! -e \"$1\" ]; do sleep 0.05; done; }; ";
 
 /// A process that is killed when dropped, with its standard output in a file.
@@ -97,7 +97,7 @@ async fn open(url: &str) -> reqwest::Response {
         .expect("a response")
 }
 
-/// A stream of server-sent events, and the text that it has brought.
+/// A stream of server-sent events, and the log text received so far.
 struct Events {
     response: reqwest::Response,
     unread: String,
@@ -156,7 +156,7 @@ async fn a_followed_log_has_no_gap_or_repeat_across_a_leader_kill() {
     let leader = cluster.leader(WIDE).await.expect("a leader");
     let [first, second, third] = [0, 1, 2].map(|step| cluster.url((leader + step) % 3));
     let servers = format!("{first},{second},{third}");
-    // It prints before, during and after the election.
+    // The job prints before, during and after the election.
     let script =
         "i=0; while [ ! -e stop ]; do i=$((i+1)); echo line $i; sleep 0.02; done; echo $i >count";
     let _worker = Process::worker(&dir, &servers, script);
@@ -231,7 +231,7 @@ async fn the_cli_prints_both_streams_of_every_attempt_safely() {
     assert_eq!(coloured, "\u{1b}[31mred\u{fffd}\u{1b}[0m\n");
 }
 
-/// nginx with its default buffering and body limit, in one process.
+/// Starts a single nginx process with default buffering and body limit. Returns `None` if nginx is not installed.
 fn nginx(dir: &Path, port: &Port, upstream: &str) -> Option<Process> {
     let program = ["/usr/sbin/nginx", "/usr/bin/nginx"]
         .into_iter()
@@ -266,7 +266,7 @@ async fn output_passes_nginx_while_the_job_runs() {
         .expect("in time");
     stores_logs(&api).await;
     let url = format!("http://{}", port.address);
-    // The second part is 900 KB, which in base64 exceeds nginx's limit for one request.
+    // `seq` prints 900 KB, which in base64 exceeds nginx's limit for one request.
     let script = "echo started; gate more; seq -f 'line %g' 80000; gate end; echo done";
     let _worker = Process::worker(dir, &url, script);
     submit(&api, &json!({"execution_id": "e", "kind": "k"}))

@@ -1,4 +1,4 @@
-//! Machines that come back under their names with empty disks.
+//! Tests nodes that restart with their old configuration but an empty disk.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -36,7 +36,7 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
     )
     .expect("written");
     for node in [leader, (leader + 1) % 3, last] {
-        // Nobody could tell the new disk from the old one before they have met.
+        // Wait until a peer has recorded the node's data directory id. Before that, a new disk could not be detected.
         let line = format!("node {} ", cluster.id(node));
         let knows = |other| {
             fs::read_to_string(cluster.data_dir(other).join("births"))
@@ -64,7 +64,7 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
         }
         says(&cluster, node, "this node is now a voter").await;
     }
-    // Two of the new ones are a majority, also after a start.
+    // Two of the replacement nodes form a majority, even after a restart.
     cluster.kill(0);
     cluster.kill(1);
     cluster.spawn(1).expect("a process");
@@ -94,7 +94,7 @@ async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_i
             .await
             .is_err()
     );
-    // The second disk was only not mounted.
+    // Put the second node's data back, as if its disk had only been unmounted.
     cluster.kill(1);
     fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
     fs::rename(aside, cluster.data_dir(1)).expect("moved");

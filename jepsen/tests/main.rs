@@ -1,4 +1,4 @@
-//! The black-box tests. They are one program, so that they are linked once.
+//! Combines the black-box tests into one program, so that they are linked only once.
 
 mod backup;
 mod chaos;

@@ -1,4 +1,5 @@
-//! Manifests through the command line: the tutorial, files and exit codes, a plan under leaders that die, and its speed.
+//! Tests manifests through the command line: the tutorial, file errors, exit codes, applying a plan while leaders
+//! crash, and speed.
 
 #![allow(
     clippy::expect_used,
@@ -16,7 +17,8 @@ use reqwest::Method;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// Every line must succeed, or end as its comment says: `# exit code 3`.
+/// Builds a shell command that runs `lines`. Each line must succeed, unless a comment such as `# exit code 3` says
+/// otherwise.
 fn shell(cluster: &Cluster, lines: &str) -> Command {
     let path = binary().canonicalize().expect("the binary");
     let mut script = format!(
@@ -205,7 +207,7 @@ async fn a_plan_shows_the_defaults_of_a_queue_and_an_export_keeps_its_meaning() 
     );
 }
 
-/// `$A` and `$B` are HTTP providers.
+/// A script that exports, adopts, repairs and moves a job. `$A` and `$B` are the URLs of HTTP providers.
 const LIFE_OF_A_JOB: &str = r#"
     set -o pipefail
     edit() { curl -fsS $A/jobs/Old | sed "$1" | curl -fsS -X PUT -H "idempotency-key: $1" -H content-type:application/json -d @- $A/jobs/Old; }

@@ -1,4 +1,4 @@
-//! A cluster that grows, shrinks and loses a machine, while it works.
+//! Tests adding, removing and replacing nodes while the cluster is in use.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -12,27 +12,27 @@ use jepsen::watcher::Watchers;
 use reqwest::Method;
 use serde_json::json;
 
-/// Runs `punctual cluster …` against one node; exit code and everything said.
+/// Runs `punctual cluster …` against one node. Returns the exit code and combined output.
 fn cluster(url: &str, words: &[&str]) -> (i32, String) {
     let words = [&["--server", url, "cluster"], words].concat();
     let (code, out, errors) = Cluster::run(&words).expect("a command");
     (code, format!("{out}{errors}"))
 }
 
-/// Starts an empty node and adds it by the word of node `by`.
+/// Starts an empty node, and adds it to the cluster with a request to node `by`.
 async fn add(nodes: &mut Cluster, by: usize, node: usize) {
     nodes.spawn(node).expect("a process");
     let (id, url) = (nodes.id(node).to_string(), nodes.url(by));
     let (peer, api) = (nodes.peer(node), nodes.url(node));
     let words = ["add-member", "--node", &id, "--peer", &peer, "--api", &api];
-    // It listens a moment after its start.
+    // Retry, because the new node takes a moment to start listening.
     let added = || async { (cluster(&url, &words).0 == 0).then_some(()) };
     wait::until("a node to be added", WIDE, added)
         .await
         .expect("added");
 }
 
-/// How many vote, by the word of a node.
+/// The number of voters, as reported by `node`.
 async fn voters(api: &Api, node: usize) -> Option<usize> {
     let path = "/v1/cluster";
     let answer = api.at(node, Method::GET, path, None).await.ok()?;
@@ -62,7 +62,7 @@ async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() 
         assert_eq!(voters(&api, 0).await, Some(node + 1));
         fires_on(&watchers).await;
     }
-    // Five bear the loss of two, the leader among them.
+    // Five nodes survive the loss of two, including the leader.
     let leader = nodes.leader(WIDE).await.expect("a leader");
     let lost = [leader, (leader + 1) % 5];
     for node in lost {
@@ -73,7 +73,7 @@ async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() 
         nodes.spawn(node).expect("a process");
     }
     nodes.ready(WIDE).await.expect("ready again");
-    // The first node is the one that stays, so the leader is removed at some point, or has been the last.
+    // Remove all nodes but the first. Unless the first node leads, this also tests removing the leader.
     for node in (1..5).rev() {
         let id = nodes.id(node).to_string();
         let (code, said) = cluster(&nodes.url(0), &["remove-member", &id]);
@@ -111,7 +111,7 @@ async fn a_dead_node_is_replaced_and_a_living_one_not_removed_in_its_place() {
     assert_eq!(code, 0, "{said}");
     let new = nodes.prepare_joining(4, "").await.expect("files");
     add(&mut nodes, leader, new).await;
-    // The new one counts: without the leader it makes the majority.
+    // Check that the new node votes: with the leader dead, the majority depends on it.
     nodes.kill(leader);
     let api = nodes.api().expect("a client");
     let path = "/v1/tenants/default/executions/after";

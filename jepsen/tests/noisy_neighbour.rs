@@ -1,4 +1,4 @@
-//! One tenant sends the most expensive legal requests while another tenant's schedule keeps firing on time.
+//! Tests that one tenant's schedule keeps firing on time while another tenant sends the most expensive valid requests.
 
 #![allow(
     clippy::expect_used,
@@ -32,7 +32,7 @@ fn numbers(range: std::ops::Range<u32>) -> String {
     range.map(|n| n.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// Rules within all limits that make the search work hardest.
+/// Valid rules for which finding the next occurrence is most expensive.
 fn rules() -> [Value; 3] {
     let (days, hours, sixty) = (numbers(1..367), numbers(0..24), numbers(0..60));
     let dense = format!(
@@ -90,7 +90,7 @@ fn must(answer: Result<jepsen::http::Answer, String>) -> Value {
         .expect("a successful response")
 }
 
-/// Creates both tenants and the schedules that the noisy one lists. Returns its token.
+/// Creates both tenants and the noisy tenant's schedules. Returns a token for the noisy tenant.
 async fn prepare(api: &Api) -> String {
     for tenant in [NOISY, QUIET] {
         must(api.put(tenant, &json!({})).await);

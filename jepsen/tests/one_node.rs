@@ -1,4 +1,4 @@
-//! One real node: what it acknowledged survives SIGKILL, and a stale token changes nothing.
+//! Tests a single real node: acknowledged writes survive SIGKILL, and a stale fencing token is rejected.
 
 #![allow(
     clippy::expect_used,
@@ -77,7 +77,7 @@ async fn acknowledged_work_survives_kill_nine() {
     }
 }
 
-/// Connects and says nothing; ends when the node closes the connection, or is gone.
+/// Opens a connection and sends nothing. Returns when the node closes the connection or exits.
 async fn silent(address: String) {
     if let Ok(mut stream) = TcpStream::connect(address).await {
         let _closed = stream.read(&mut [0]).await;
@@ -97,11 +97,11 @@ async fn more_silent_connections_than_files_do_not_end_a_node() {
     for _ in 0..300 {
         crowd.spawn(silent(address.clone()));
     }
-    // All places are taken, and whoever has been silent for longest makes way.
+    // The connection limit is reached, so the node closes the connections that have been idle longest.
     for _ in 48..300 {
         crowd.join_next().await;
     }
-    // So did the connection of the first submission: a call that was sent on it at that moment would fail.
+    // Use a new client. The node also closed the first client's connection, so a request on it could fail.
     let api = cluster.api().expect("a client");
     let during = submit(&api, "during", "kept").await;
     during.expect("a submission in the crowd");

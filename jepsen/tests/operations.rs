@@ -1,4 +1,5 @@
-//! The commands of docs/tutorials/three-nodes.md, from nothing to an upgraded cluster, as somebody types them who knows only that page.
+//! Runs the commands of docs/tutorials/three-nodes.md as a reader would, from an empty directory to an upgraded
+//! cluster.
 
 #![allow(
     clippy::expect_used,
@@ -18,10 +19,10 @@ use jepsen::cluster::binary;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// What the shell says after each step.
+/// The marker that the shell prints after each step.
 const DONE: &str = "---- done";
 
-/// The commands below each heading of the page.
+/// Each heading of the tutorial, with the shell commands under it.
 fn steps() -> Vec<(String, String)> {
     let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/tutorials/three-nodes.md");
     let page = std::fs::read_to_string(page).expect("the page");
@@ -35,18 +36,18 @@ fn steps() -> Vec<(String, String)> {
     page.split("\n## ").skip(1).map(step).collect()
 }
 
-/// Two numbers that can stand for the page's 707 and 717: with 1, 2 or 3 behind them they are free ports.
+/// Finds replacements for the tutorial's port prefixes 707 and 717. Appending 1, 2 or 3 to either gives a free port.
 fn free_tens() -> [String; 2] {
     let is_free =
         |tens: &u16| (1..=3).all(|n| TcpListener::bind(("127.0.0.1", tens * 10 + n)).is_ok());
-    // Below the ports that systems give out by themselves.
+    // Stay below the ephemeral port range.
     let begin = u16::try_from(std::process::id() % 1_000).expect("small") + 2_000;
-    // The page's second number is replaced after the first.
+    // Skip 2717, because the later replacement of "717" would corrupt it.
     let mut free = (begin..3_200).filter(|tens| *tens != 2_717).filter(is_free);
     [(); 2].map(|()| free.next().expect("free ports").to_string())
 }
 
-/// One shell for the whole page, and everything that it starts.
+/// The shell that runs the whole tutorial. Dropping it kills every process that it started.
 struct Shell {
     child: Child,
     words: ChildStdin,
@@ -79,7 +80,7 @@ impl Shell {
         shell
     }
 
-    /// Runs commands to their end; what they said. Whatever fails ends the shell.
+    /// Runs commands and returns their output. Panics if one fails, because the shell then exits.
     fn run(&mut self, code: &str) -> String {
         let step = format!("{code}\necho '{DONE}'\n");
         self.words.write_all(step.as_bytes()).expect("it listens");
@@ -110,14 +111,14 @@ impl Drop for Shell {
                 eprintln!("---- node {n}\n{}", log.get(from..).unwrap_or(&log));
             }
         }
-        // The nodes and the worker are of its group.
+        // The nodes and the worker are in the shell's process group.
         let group = format!("-{}", self.child.id());
         let _gone = Command::new("kill").args(["-KILL", "--", &group]).status();
         let _reaped = self.child.wait();
     }
 }
 
-/// Submits work until told to stop, as a program of the team would. Answers how often, and the first failure.
+/// Submits jobs until `stop` is set, as an application would. Returns the number submitted, and the first error if any.
 fn submit_on(home: &Path, servers: &str, stop: &AtomicBool) -> (usize, Option<String>) {
     let mut count = 0;
     while !stop.load(Ordering::SeqCst) {
@@ -144,7 +145,7 @@ fn submit_on(home: &Path, servers: &str, stop: &AtomicBool) -> (usize, Option<St
     (count, None)
 }
 
-/// Whether the ledger has an execution for each second, since the first that was run after `since`.
+/// Asserts that the occurrence history has at least `least` executions, one per second without gaps.
 fn assert_each_second(ledger: &str, least: usize) {
     let ledger: Value = serde_json::from_str(ledger).expect("JSON");
     let items = ledger["items"].as_array().expect("items");
@@ -179,7 +180,7 @@ fn the_page_leads_from_nothing_to_an_upgraded_cluster() {
             }
             continue;
         }
-        // One program plays both versions.
+        // The same binary imitates the next release.
         let serve = "punctual serve --config";
         let next = format!(
             "{serve} node-$1.toml --rehearse-upgrade after >> node-$1.log 2>&1 & echo $! > node-$1.pid"

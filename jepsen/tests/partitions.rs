@@ -1,4 +1,4 @@
-//! Cut networks between real nodes, through proxies that hold bytes back.
+//! Tests network partitions between real nodes, using proxies that hold back traffic.
 
 #![allow(
     clippy::expect_used,
@@ -18,15 +18,16 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-/// What the README promises, with room for a loaded machine.
+/// The failover time that the README promises, plus a margin for a busy machine.
 const FAILOVER: Duration = Duration::from_secs(10);
-/// Elections that a busy machine does not call for, where a test says that nobody is deposed.
+/// Longer Raft timeouts, for tests that assert that the leader does not change, even on a busy machine.
 const CALM: &str =
     "[raft]\nheartbeat = \"100ms\"\nelection_min = \"500ms\"\nelection_max = \"800ms\"\n";
-/// A client of a node without a majority is told so within this.
+/// Maximum time for a node without a majority to reject a request.
 const TOLD: Duration = Duration::from_secs(6);
 
-/// A call to `node` must be refused with 503 and `Retry-After`, soon; answers its code and how long it took.
+/// Asserts that `node` promptly rejects a request with 503 and `Retry-After`. Returns the error code and the elapsed
+/// time.
 async fn refused(
     api: &Api,
     node: usize,
@@ -49,7 +50,7 @@ async fn refused(
     (code, begun.elapsed())
 }
 
-/// Whatever a node without a majority is asked, it says 503; what it answers as stale carries its age.
+/// Asserts that a node without a majority responds with 503, except to stale reads, which must report their age.
 async fn assert_minority(api: &Api, node: usize) {
     let new = json!({"kind": "k", "queue": "minority"});
     let wanted = json!({"worker_id": "w", "queues": ["ticks"], "wait_ms": 20_000});
@@ -77,7 +78,8 @@ async fn assert_minority(api: &Api, node: usize) {
     );
 }
 
-/// A cluster with ten ticking schedules, an execution `before`, and the place of its leader.
+/// Starts a cluster with ten every-second schedules and an execution named `before`. Also returns a client and the
+/// leader's index.
 async fn ticking(extra: &str) -> (Cluster, Api, usize) {
     let cluster = Cluster::linked(3, extra)
         .await
@@ -115,13 +117,13 @@ async fn assert_healed(cluster: &Cluster, api: &Api, watchers: Watchers) {
         .expect("firing again");
     let seen = watchers.finish().await;
     each_second_once(&seen, 10).expect("each second once");
-    // Nothing fires while they are compared.
+    // Pause the cluster, so that nothing fires while the nodes are compared.
     let paused = api
         .retry(Method::POST, "/v1/cluster:pause", None, WIDE)
         .await;
     paused.expect("an answer").success().expect("a pause");
     agree(api, &[0, 1, 2], WIDE).await.expect("equal indexes");
-    // A paused cluster still counts what it skips, once a second: all three have to be read in between.
+    // A paused cluster still updates its skip counts every second, so retry until all three reads fall between updates.
     let same = || async {
         let lists = tokio::try_join!(holdings(api, 0), holdings(api, 1), holdings(api, 2));
         let (first, second, third) = lists.expect("lists");
@@ -147,7 +149,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
         links.cut(cluster.id(old), cluster.id(*other));
     }
     let cut = Instant::now();
-    // Asked at once, while it still believes in its office.
+    // Send a write immediately, while the isolated node still believes that it is leader.
     let body = json!({"kind": "k", "queue": "minority"});
     let early = refused(&api, old, Method::POST, EXECUTIONS, Some(&body));
     let ((code, told), gap) = tokio::join!(early, watchers.fires_after(cut, FAILOVER));
@@ -164,7 +166,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
         .expect("an answer");
     assert_eq!(ready.status, 503, "a node without a majority is not ready");
     assert_healed(&cluster, &api, watchers).await;
-    // What the old leader refused was not done, or once at most where it said that it did not know.
+    // None of the writes that the old leader rejected took effect.
     let all = holdings(&api, 0).await.expect("lists");
     let late = all
         .iter()
@@ -189,7 +191,7 @@ async fn a_follower_that_is_cut_off_says_so_and_comes_back() {
     }
     let term = figure(&api, leader, "term").await;
     assert_minority(&api, follower).await;
-    // An operator still sees what the node knows.
+    // `cluster status` still shows the isolated node's own view.
     let url = cluster.url(follower);
     let (code, shown, errors) =
         Cluster::run(&["--server", &url, "cluster", "status"]).expect("the command line");

@@ -1,4 +1,4 @@
-//! Nodes that speak mutual TLS to each other.
+//! Tests mutual TLS between nodes.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -21,7 +21,7 @@ async fn nodes_with_certificates_replicate_and_keep_out_one_without() {
         format!("[peer_tls]\nca_file = {own:?}\ncertificate_file = {own:?}\nkey_file = {key:?}\n");
     let mut cluster = Cluster::start(3, &tls).await.expect("a cluster");
     let api = cluster.api().expect("a client");
-    // More than TLS takes in one write.
+    // Use a payload too large for a single TLS write.
     let payload = "x".repeat(200_000);
     let body = json!({"execution_id": "large", "kind": "k", "queue": "q", "payload": payload});
     submit(&api, &body).await.expect("a submission");

@@ -1,4 +1,4 @@
-//! Planned stops: the leader hands over before it goes, and a rolling restart is hardly noticed.
+//! Tests graceful shutdowns: the leader transfers leadership before exiting, so a rolling restart barely delays jobs.
 
 #![allow(
     clippy::expect_used,
@@ -17,14 +17,14 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-/// The gap that the README promises for a crash; a planned stop must stay well inside it.
+/// The failover time that the README promises after a crash. A graceful shutdown must take much less.
 const GAP: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_told_to_stop_hands_over_and_firing_goes_on() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
-    // Thirty schedules, spread over the second, so that a gap shows at its true length.
+    // Stagger thirty schedules across each second, so that the length of a gap is measured accurately.
     for i in 0..30 {
         let anchor = format!("2026-01-01T00:00:00.{:03}Z", i * 33);
         let body =

@@ -1,4 +1,5 @@
-//! Power cuts. After SIGKILL the kernel still writes what was not synced; here that is taken away too.
+//! Tests power cuts. After SIGKILL the kernel still writes unsynced data, so these tests also truncate files to their
+//! synced length.
 
 #![allow(
     clippy::expect_used,
@@ -21,7 +22,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// A cluster whose every sync is noted, from its first byte on.
+/// Starts an empty cluster with a preloaded library that records every sync.
 async fn watched(size: usize) -> Cluster {
     let mut cluster = Cluster::start(size, "").await.expect("a cluster");
     cluster
@@ -47,7 +48,7 @@ async fn switch_on(cluster: &mut Cluster, nodes: &[usize]) {
     cluster.ready(WIDE).await.expect("ready");
 }
 
-/// By inode.
+/// The synced length of each file, by inode.
 fn synced_lengths(cluster: &Cluster) -> BTreeMap<u64, u64> {
     let journal = fs::read_to_string(cluster.dir().join("journal")).expect("syncs are noted");
     let mut lengths = BTreeMap::new();
@@ -58,7 +59,8 @@ fn synced_lengths(cluster: &Cluster) -> BTreeMap<u64, u64> {
     lengths
 }
 
-/// Answers how many bytes went. A node's files only grow, or are replaced as a whole.
+/// Truncates files to their synced length, and returns the number of bytes removed. This is enough because a node only
+/// appends to files or replaces them whole.
 fn drop_unsynced(path: &Path, synced: &BTreeMap<u64, u64>) -> u64 {
     let found = fs::metadata(path).expect("it is there");
     if found.is_dir() {
@@ -96,7 +98,7 @@ async fn cut_under_load(cluster: &mut Cluster, nodes: &[usize]) {
     wait::until("200 submissions", WIDE, enough)
         .await
         .expect("progress");
-    // The disks go first, so that an answer which does not wait for them has time to arrive.
+    // Stall syncs first, so that any response that wrongly does not wait for its sync has time to reach the client.
     let pids = nodes.iter().filter_map(|i| cluster.pid(*i));
     let stalls: Vec<_> = pids
         .map(|pid| cluster.dir().join(format!("stall-{pid}")))

@@ -1,7 +1,7 @@
-//! The control plane against real providers: three nodes, `punctual provider run`, PostgreSQL, cron and the fault server.
+//! Tests the control plane with three nodes and `punctual provider run`, against PostgreSQL, cron and the fault server.
 //!
-//! `scripts/test` plays the stories with few resources. `scripts/acceptance providers` sets `FULL_SIZE`, and adds those that
-//! wait for real minutes.
+//! `scripts/test` runs these tests with few resources. `scripts/acceptance providers` sets `FULL_SIZE`, and adds the
+//! tests that take minutes.
 
 #![allow(
     clippy::expect_used,

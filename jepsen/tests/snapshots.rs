@@ -1,4 +1,5 @@
-//! A node that was away while the others purged their log comes back by snapshot; a lost disk is replaced by a new node.
+//! Tests that a node catches up by snapshot after its peers have purged their logs, and that a new node can replace one
+//! that lost its disk.
 
 #![allow(
     clippy::expect_used,
@@ -19,11 +20,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-/// Small enough that a few megabytes of payloads make the others purge what a node that is away has not seen.
+/// Settings for a log so small that a few megabytes of writes purge the entries that a stopped node needs.
 const SMALL_LOG: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"10s\"\nlog_tail_bytes = \"1MiB\"\n\
                          [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
 
-/// Work of every kind, in queue `queue`: schedules that will not fire, finished, running, waiting and parked work.
+/// Creates varied data in `queue`: idle schedules, and finished, running, waiting and parked executions.
 async fn some_state(api: &Api, queue: &str) {
     for i in 0..20 {
         let rule = json!({"rule": {"cron": "0 9 * * MON"}, "queue": queue, "kind": "k"});
@@ -61,7 +62,7 @@ async fn fill(api: &Api, name: &str, mib: usize) {
     }
 }
 
-/// Waits until `node` has purged its log beyond `index`; takes snapshots on the way.
+/// Requests snapshots until `node` has purged its log beyond `index`.
 async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
     let purged = || async {
         let taken = api
@@ -77,7 +78,7 @@ async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
         .0
 }
 
-/// All of `nodes` show the same when asked alone.
+/// Asserts that all `nodes` have the same local state.
 async fn assert_equal(api: &Api, nodes: &[usize]) {
     agree(api, nodes, WIDE).await.expect("equal indexes");
     let first = holdings(api, nodes[0]).await.expect("lists");
@@ -134,7 +135,7 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
         .expect("sound data on every node");
 }
 
-/// Starts node `i` and waits until it has ended by itself; the end of its log.
+/// Starts node `i`, waits for it to exit with code 70, and returns the last lines of its log.
 async fn refused(cluster: &mut Cluster, i: usize, flags: &[&str]) -> String {
     cluster.spawn_with(i, flags).expect("a process");
     let code = cluster
@@ -168,8 +169,8 @@ async fn voters(api: &Api, node: usize) -> Vec<u64> {
         .collect()
 }
 
-/// Node `dead` starts under its old number without its data: it stops, and says what to type. Again when a supervisor
-/// starts it again, and when it joins instead of founding.
+/// Asserts that node `dead`, started with its old id but no data, exits and prints the recovery commands. It must do so
+/// again on a second start, and with `--join`.
 async fn assert_refused_without_data(cluster: &mut Cluster, dead: usize) {
     let id = cluster.id(dead);
     for flags in [&[] as &[&str], &[], &["--join"]] {
@@ -207,13 +208,13 @@ fn add(cluster: &Cluster, node: usize, server: &str) -> (i32, String) {
     (code, errors)
 }
 
-/// Removes `dead` and adds an empty node 4, by the commands of the README; answers its place.
+/// Removes `dead` and adds an empty node 4, using the documented commands. Returns the new node's index.
 async fn replace(cluster: &mut Cluster, dead: usize, server: &str) -> usize {
     let id = cluster.id(dead).to_string();
     let (code, out, errors) = cli(server, &["cluster", "remove-member", &id]);
     assert_eq!(code, 0, "{out}{errors}");
     let new = cluster.prepare_joining(4, SMALL_LOG).await.expect("files");
-    // A node that does not run yet is not added.
+    // Adding the node fails while it is not running.
     let (code, errors) = add(cluster, new, server);
     assert!(code == 4 && errors.contains("--join"), "{code}: {errors}");
     cluster.spawn(new).expect("a process");
@@ -230,7 +231,7 @@ async fn replace(cluster: &mut Cluster, dead: usize, server: &str) -> usize {
     new
 }
 
-/// Kills `first`, then `second`, one at a time: writes go on with the two that are left.
+/// Kills and restarts each of `victims` in turn, and asserts that the two remaining nodes accept writes.
 async fn assert_writes_go_on(cluster: &mut Cluster, api: &Api, victims: [usize; 2]) {
     for victim in victims {
         cluster.kill(victim);
@@ -261,7 +262,7 @@ async fn a_lost_disk_is_refused_under_its_number_and_replaced_by_a_new_node() {
     wipe(&cluster.data_dir(dead));
     assert_refused_without_data(&mut cluster, dead).await;
 
-    // The new node cannot get everything from the log.
+    // Purge the log, so that the new node needs a snapshot.
     fill(&api, "b", 3).await;
     let known = figure(&api, leader, "applied_index")
         .await
@@ -274,10 +275,10 @@ async fn a_lost_disk_is_refused_under_its_number_and_replaced_by_a_new_node() {
     assert!(cluster.log_has(new, "receiving a snapshot"));
     assert_equal(&api, &live).await;
 
-    // It counts.
+    // The new node counts towards the majority.
     assert_writes_go_on(&mut cluster, &api, [other, leader]).await;
     assert_equal(&api, &live).await;
-    // The old number does not come back by adding it either.
+    // Adding the old node id again fails too.
     let (code, errors) = add(&cluster, dead, &cluster.url(other));
     assert_eq!(code, 4, "{errors}");
     stop_and_verify(&mut cluster, &live)

@@ -1,4 +1,4 @@
-//! Who knocks at a peer port without belonging there, and a node that no longer does.
+//! Tests connections to the peer port from non-members, and the behaviour of a removed node.
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 
 const SECRET: &str = "peer_secret = \"5f1c0e7ab2d94c3886e1f0a7d2b4c95e\"\n";
 
-/// A handshake as the source describes it: `from` calls node `to`, which it says it knows by the data directory `birth`,
-/// from a cluster that needs feature level `needs`.
+/// Encodes a peer handshake from node `from` to node `to`. `birth` is the data directory id that the sender expects
+/// `to` to have, and `needs` is the required feature level.
 fn hello(from: u64, to: u64, birth: u64, needs: u16) -> Vec<u8> {
     let name = b"jepsen";
     let mut body = vec![1];
@@ -26,7 +26,7 @@ fn hello(from: u64, to: u64, birth: u64, needs: u16) -> Vec<u8> {
     body.extend(needs.to_le_bytes());
     body.extend(6_u32.to_le_bytes());
     body.extend(name);
-    // No number of a cluster, and two that should be random.
+    // Zeros for the cluster id, and for two numbers that would normally be random.
     body.extend([0; 24]);
     let len = u16::try_from(body.len()).expect("short");
     [b"PNCT\x04\x04".as_slice(), &len.to_le_bytes(), &body].concat()
@@ -35,7 +35,7 @@ fn hello(from: u64, to: u64, birth: u64, needs: u16) -> Vec<u8> {
 async fn knock(address: &str, hello: &[u8]) {
     let mut stream = TcpStream::connect(address).await.expect("a listener");
     stream.write_all(hello).await.expect("it listens");
-    // A proof by somebody who knows no secret, and a request. The node may have hung up.
+    // Send an invalid proof of the secret, and a request. The node may already have closed the connection.
     let _hung_up = stream.write_all(&[0; 45]).await;
     let mut heard = Vec::new();
     let end = stream.read_to_end(&mut heard);
@@ -76,13 +76,14 @@ async fn a_stranger_ends_no_node_and_moves_no_term() {
                 knock(&address, &words).await;
             }
         }
-        // Longer than an election takes.
+        // Wait longer than an election takes.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(terms(&api).await, before, "extra: {extra:?}");
     }
 }
 
-/// Whether each node has asked each other one what it reads. Who was never met cannot be told from somebody new.
+/// Whether every node knows every other node's feature level. Before that exchange, a removed node is indistinguishable
+/// from a new one.
 async fn have_met(api: &Api) -> bool {
     for node in 0..3 {
         let path = "/v1/cluster?consistency=stale";

@@ -1,4 +1,4 @@
-//! Nodes that stand still and wake up again (SIGSTOP, SIGCONT): a suspended machine, a long pause of a hypervisor.
+//! Tests nodes that are suspended and resumed (SIGSTOP, SIGCONT), as when a machine sleeps or a hypervisor pauses it.
 
 #![allow(
     clippy::expect_used,
@@ -18,10 +18,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// Failover as the README promises it, with room for a loaded machine.
+/// The failover time that the README promises, plus a margin for a busy machine.
 const FAILOVER: Duration = Duration::from_secs(10);
 
-/// One execution each in the queues `short` and `long`, leased to `first` for a second and for ten minutes.
+/// Leases two executions to the worker `first`: one from the queue `short` for a second, and one from `long` for ten
+/// minutes.
 async fn two_leases(api: &Api) -> (Value, Value) {
     let mut leases = Vec::new();
     for (id, lease_ms) in [("short", 1_000), ("long", 600_000)] {
@@ -34,7 +35,8 @@ async fn two_leases(api: &Api) -> (Value, Value) {
     (leases[0].clone(), leases[1].clone())
 }
 
-/// Asks the sleeping node `old` for everything that it could answer from its old view, then wakes it.
+/// Sends requests to the suspended leader `old`, resumes it, and asserts that no response is based on its outdated
+/// state.
 async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
     let api = cluster
         .api()
@@ -56,7 +58,7 @@ async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
         cluster.signal(old, "CONT").expect("a signal");
     };
     let (late, longer, grant, read, ()) = tokio::join!(late, longer, grant, read, wake);
-    // A refusal (503) is right as well.
+    // A 503 response is also correct.
     for answer in [late, longer].into_iter().flatten().filter(|a| a.ok()) {
         let result = &answer.body["results"][0];
         assert_eq!(result["status"], "lease_lost", "{}", answer.body);
@@ -92,7 +94,7 @@ async fn a_leader_that_stood_still_wakes_up_as_a_follower_and_changes_nothing() 
         .fires_after(Instant::now(), FAILOVER)
         .await
         .expect("firing again");
-    // One runs out while the leader stands still, the other lives on.
+    // The short lease expires while the leader is suspended. The long one stays valid.
     let (short, long) = two_leases(&api).await;
 
     cluster.signal(old, "STOP").expect("a signal");
@@ -111,7 +113,7 @@ async fn a_leader_that_stood_still_wakes_up_as_a_follower_and_changes_nothing() 
 
     ask_and_wake(&cluster, old, &short).await;
     follows(&cluster, old, new).await;
-    // With the old token nothing goes, anywhere; with the new ones everything.
+    // Every node rejects the expired lease's token, while the current tokens work.
     for node in 0..3 {
         let renewed = report(&api, node, "renew", "first", &short).await;
         let results = renewed.expect("an answer").success().expect("well-formed");
@@ -182,7 +184,7 @@ async fn a_follower_that_stood_still_is_not_missed_and_catches_up() {
     each_second_once(&seen, 5).expect("each second once");
 }
 
-/// What became of the nominal times of a schedule: created, skipped by misfire.
+/// The numbers of a schedule's occurrences that were created, and that were skipped as misfires.
 async fn ledger(api: &Api, id: &str) -> (u64, u64) {
     let path = format!("{SCHEDULES}/{id}");
     let answer = api.retry(Method::GET, &path, None, WIDE).await;
@@ -198,7 +200,8 @@ async fn ledger(api: &Api, id: &str) -> (u64, u64) {
 async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
-    // Late by less than the threshold (60 s): all of it, in order. Beyond (3 s): its last 3 s, or the newest.
+    // With the default misfire threshold (60 s), all missed runs fire in order. With a threshold of 3 s, `skip` fires
+    // only those of the last 3 s, and `fire_latest` the newest.
     put_ticks(&api, 3).await.expect("schedules");
     for (id, policy) in [("none", "skip"), ("newest", "fire_latest")] {
         let misfire = json!({"policy": policy, "threshold": "3s"});

@@ -1,4 +1,5 @@
-//! Three real nodes with kills: nothing acknowledged is lost, nothing fires twice, a node that was away catches up.
+//! Tests crashes in a three-node cluster: no acknowledged write is lost, nothing fires twice, and a restarted node
+//! catches up.
 
 #![allow(
     clippy::expect_used,
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often an idle leader is killed.
+/// Number of times that the idle leader is killed.
 const ROUNDS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,7 +53,7 @@ async fn a_killed_leader_is_replaced_and_nothing_is_lost_or_fired_twice() {
     each_second_once(&seen, 20).expect("each second once");
 }
 
-/// Claims from `queue` at node `node` until something is granted; answers when that came.
+/// Claims from `queue` on `node` until it gets a lease, and returns the time at which the lease arrived.
 async fn granted(api: Api, node: usize, queue: &str) -> Instant {
     let path = format!("/v1/queues/{queue}/leases:claim");
     for call in 0_u64.. {
@@ -76,7 +77,7 @@ async fn an_idle_cluster_grants_again_soon_after_its_leader_was_killed() {
     let api = cluster.api().expect("a client");
     let mut gaps = Vec::new();
     for round in 0..ROUNDS {
-        // What an early election may follow on: see `RaftSettings::early_election_pause`.
+        // Wait out the minimum interval between early elections (`RaftSettings::early_election_pause`).
         tokio::time::sleep(Duration::from_secs(3)).await;
         let leader = cluster.leader(WIDE).await.expect("a leader");
         let queue = format!("after-{round}");

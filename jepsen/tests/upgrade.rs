@@ -1,4 +1,4 @@
-//! A rolling upgrade: node by node to the next version, which one binary plays (`--rehearse-upgrade`).
+//! Tests a rolling upgrade. One binary imitates both releases with `--rehearse-upgrade`.
 
 #![allow(
     clippy::expect_used,
@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 
 const BEFORE: &[&str] = &["--rehearse-upgrade", "before"];
 const AFTER: &[&str] = &["--rehearse-upgrade", "after"];
-/// What a node that is too old says, whoever notices it first.
+/// The advice that an outdated node logs, whether it or a peer detects the problem.
 const ADVICE: &str = "upgrade this node";
 
-/// The feature level of the cluster, as every running node sees it.
+/// The cluster's feature level, or `None` unless all three nodes report the same one.
 async fn level(api: &Api) -> Option<u64> {
     let mut seen = BTreeSet::new();
     for node in 0..3 {
@@ -39,7 +39,7 @@ async fn reaches(api: &Api, wanted: u64) {
     eprintln!("feature level {wanted} on every node after {took:?}");
 }
 
-/// How many members read `wanted`, by the word of the leader.
+/// Number of members that support feature level `wanted`, according to the leader.
 async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
     let leader = cluster.leader(WIDE).await.ok()?;
     let path = "/v1/cluster?consistency=stale";
@@ -49,7 +49,7 @@ async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
     Some(members.iter().filter(reads).count())
 }
 
-/// A schedule with the field that the next version brings.
+/// Writes a schedule with a field that only the next release supports.
 async fn put_newer(api: &Api, query: &str) -> Answer {
     let body = json!({
         "rule": {"every": "1h"}, "queue": "later", "kind": "k", "pause_after_failures": 3,
@@ -73,7 +73,7 @@ async fn fires_on(watchers: &Watchers, count: usize) {
     wait::until("firing", WIDE, more).await.expect("firing");
 }
 
-/// Submits work under the names of round `round`.
+/// Submits 20 jobs with ids unique to `round`, and adds the ids to `names`.
 async fn submit_jobs(api: &Api, round: usize, names: &mut BTreeSet<String>) {
     for n in 0..20 {
         let id = format!("job-{round}-{n}");
@@ -112,7 +112,7 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
         wait::until("the leader to know the upgraded nodes", WIDE, told)
             .await
             .expect("it knows");
-        // Two seconds, in which the leader looks twice whether it may raise the level.
+        // Wait about two seconds, in which the leader checks twice whether it may raise the feature level.
         fires_on(&watchers, 20).await;
     }
     reaches(&api, old + 1).await;
@@ -135,7 +135,7 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
     each_second_once(&watchers.finish().await, 10).expect("each second once");
 }
 
-/// A node whose data has the new level does not start as the old version.
+/// Asserts that the old release does not start on data with the new feature level.
 async fn refuses_to_go_back(cluster: &mut Cluster) {
     cluster.signal(2, "TERM").expect("a signal");
     cluster.exited(2, WIDE).await.expect("it ends");
@@ -147,7 +147,7 @@ async fn refuses_to_go_back(cluster: &mut Cluster) {
     cluster.ready(WIDE).await.expect("ready again");
 }
 
-/// A new node of the old version has no data that could say so: the others do.
+/// Asserts that an empty node of the old release cannot join. It has no data to check, so the cluster must reject it.
 async fn refuses_an_old_newcomer(cluster: &mut Cluster, api: &Api) {
     let joining = cluster.prepare_joining(4, "").await.expect("files");
     cluster.spawn_with(joining, BEFORE).expect("a process");
@@ -164,7 +164,7 @@ async fn refuses_an_old_newcomer(cluster: &mut Cluster, api: &Api) {
     wait::until("the new node to be refused", WIDE, refused)
         .await
         .expect("refused");
-    // What a caller says ends no node: it stays, and its log has the advice.
+    // An incoming connection never makes a node exit, so the node keeps running and only logs the advice.
     let said = || async { cluster.log_has(joining, ADVICE).then_some(()) };
     wait::until("the advice in its log", WIDE, said)
         .await

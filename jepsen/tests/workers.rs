@@ -1,4 +1,4 @@
-//! Workers against a real node: the protocol as docs/reference/workers.md writes it in curl, and `punctual worker` itself.
+//! Tests workers against a real node: the curl examples in docs/reference/workers.md, and `punctual worker`.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
-/// The shell commands of a section, each in one line.
+/// Extracts the curl commands after `heading`, joining continued lines.
 fn commands(page: &str, heading: &str) -> Vec<String> {
     let section = page.split_once(heading).expect("the section").1;
     let blocks = section.split("```sh\n").skip(1);
@@ -27,7 +27,7 @@ fn commands(page: &str, heading: &str) -> Vec<String> {
 }
 
 fn shell(url: &str, command: &str) -> Value {
-    // The page shows them for a node in development, which asks for no token.
+    // Add a token, because the examples assume a development node, which needs none.
     let login = format!("curl -H 'authorization: Bearer {TOKEN}' ");
     let command = format!("S={url}; {}", command.replace("curl ", &login));
     let out = Command::new("sh")
@@ -38,7 +38,7 @@ fn shell(url: &str, command: &str) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{command}\n{text}\n{e}"))
 }
 
-/// What a reader of the page puts in for ID and TOKEN.
+/// Replaces the placeholders ID and TOKEN with the lease's values.
 fn fill(command: &str, lease: &Value) -> String {
     let id = lease["execution_id"].as_str().expect("an id");
     command
@@ -59,7 +59,7 @@ async fn the_commands_of_the_documentation_do_what_it_says() {
     let mut leased = || {
         assert!(shell(&url, &submit)["execution_id"].is_string());
         claims += 1;
-        // Every claim has a request id of its own.
+        // Each claim needs a unique request id.
         let own = claim.replace(
             "4ad54b4d3ee24c2ab3c5d9c5a4a0ed3c",
             &format!("{claims:032x}"),
@@ -97,7 +97,7 @@ impl Worker {
         Self(child)
     }
 
-    /// SIGTERM; the exit code.
+    /// Sends SIGTERM, waits for the worker to exit, and returns its exit code.
     async fn drained(mut self) -> Option<i32> {
         let pid = self.0.id().to_string();
         Command::new("kill")
@@ -117,7 +117,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ended = self.0.kill();
         let _reaped = self.0.wait();
     }
@@ -188,7 +188,7 @@ async fn a_lease_shorter_than_the_poll_that_brought_it_is_worked_on() {
     let cluster = Cluster::start(1, "").await.expect("a node that starts");
     let (url, api) = (cluster.url(0), cluster.api().expect("a client"));
     let worker = Worker::start(&url, &["-q", "late", "--lease", "1s", "--", "sleep", "2"]);
-    // It polls for longer than its lease before there is work.
+    // Let the worker poll for longer than its lease duration before submitting the job.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     submit(&api, "late", "late").await;
     let execution = reaches(&api, "late", "succeeded").await;

@@ -8,7 +8,7 @@ use std::process::Command;
 use jepsen::cluster::{Cluster, TOKEN, binary};
 
 const WORKFLOW: &str = include_str!("../../config/ci/github-actions.yml");
-/// Packs a stand-in for the release archive. Its `gh` records the comment instead of posting it.
+/// A script that builds a fake release archive. It includes a fake `gh`, which saves the comment instead of posting it.
 const PACK: &str = r#"
 mkdir release jobs temp
 printf '#!/bin/sh\nexec "%s" --timeout 60s "$@"\n' "$BINARY" > release/punctual
@@ -64,7 +64,7 @@ impl Runner {
         assert_eq!(ended.status.code(), Some(code), "{script}\n{ended:?}");
     }
 
-    /// Returns the comment on the pull request.
+    /// Runs the workflow's pull request steps, and returns the comment that they post.
     fn pull_request(&self, cron: &str, code: i32) -> String {
         let manifest =
             format!("{{kind: Schedule, name: default/a, spec: {{rule: {{cron: '{cron}'}}}}}}");

@@ -1,4 +1,4 @@
-//! W12 to W14: many schedules that fire, many tenants in one burst, many workers that hold leases.
+//! Implements benchmarks W12 to W14: many firing schedules, many tenants in one burst, and many workers holding leases.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ const LONG: Duration = Duration::from_secs(900);
 const TENANTS: usize = 100;
 const RENEWAL: Duration = Duration::from_secs(10);
 
-/// W12: `count` schedules fire at each of `seconds` whole seconds.
+/// Benchmark W12: `count` schedules fire every second for `seconds` seconds.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn every_second(
     cluster: &Cluster,
     count: usize,
@@ -39,11 +39,11 @@ pub async fn every_second(
     ))
 }
 
-/// W13: `count` executions of a hundred tenants are due at one instant. With `one_is_hot` they are all the first tenant's, and
-/// each of the others has ten.
+/// Benchmark W13: `count` executions of 100 tenants are due at the same instant. With `one_is_hot`, they all belong to
+/// the first tenant, and each other tenant has ten.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn tenants(
     cluster: &Cluster,
     count: usize,
@@ -106,11 +106,11 @@ pub async fn tenants(
     Ok((format!("W13 {count} due at one instant, {whose}"), figures))
 }
 
-/// W13 with schedules: nine in ten of `count` are one tenant's and fire at one instant. The others fire one after the other, in
-/// the ten seconds before it and the ten after it.
+/// Benchmark W13 with schedules: 90% of the `count` schedules belong to one tenant and fire at the same instant. The
+/// rest are spread over the ten seconds before and after it.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn hot_schedules(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     const HALF_MS: u64 = 10_000;
     let (api, each) = (cluster.api()?, count / 20);
@@ -134,7 +134,7 @@ pub async fn hot_schedules(cluster: &Cluster, count: usize) -> Result<(String, V
     Ok((format!("W13 {count} schedules, one hot tenant"), figures))
 }
 
-/// Claims `count` leases of `queue`; answers the body that renews them.
+/// Claims `count` leases from `queue`. Returns the request body that renews them.
 pub(super) async fn hold(
     api: &Api,
     queue: &str,
@@ -163,10 +163,11 @@ pub(super) async fn renew(api: &Api, held: &Value) -> Result<(), String> {
     }
 }
 
-/// W14: `workers` each wait for work, and renew ten leases every ten seconds; beside them 50 executions a second.
+/// Benchmark W14: each worker polls for work and renews ten leases every ten seconds, while 50 other executions run per
+/// second.
 ///
 /// # Errors
-/// The first failed call, or a lost lease.
+/// Fails if a request fails or a lease is lost.
 pub async fn renewals(cluster: &Cluster, workers: usize) -> Result<(String, Value), String> {
     let (api, mut tasks) = (cluster.api()?, JoinSet::<Result<(), String>>::new());
     submit_batches(&api, "held", workers * 10, |_| None).await?;

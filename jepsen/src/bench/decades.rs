@@ -1,4 +1,5 @@
-//! W15: what a firing, a grant and a renewal cost beside more and more that rests, as figures and as a picture.
+//! Implements benchmark W15, which measures and plots the CPU cost of firing, granting and renewing as the stored data
+//! grows.
 
 use std::error::Error;
 use std::path::Path;
@@ -19,7 +20,7 @@ use crate::wait;
 const LONG: Duration = Duration::from_secs(1_800);
 const SAMPLE: usize = 10_000;
 const TURNS: usize = 3;
-/// Field, words and colour.
+/// The JSON field, legend label and colour of each chart series.
 const SERIES: [(&str, &str, RGBColor); 3] = [
     (
         "fire_us",
@@ -30,12 +31,13 @@ const SERIES: [(&str, &str, RGBColor); 3] = [
     ("renew_us", "renew", RGBColor(0x04, 0x78, 0x57)),
 ];
 
-/// The costs beside 100 to a million (by `scale`) resting schedules and as many finished executions. The sizes take turns, and each
-/// figure is a median: a machine that changes its speed must not look like growth. Compaction comes in rare lumps, which a median hides
-/// or makes the rule: it is left out, and has a mean of its own.
+/// Measures CPU costs with 100 to a million idle schedules (divided by `scale`), and as many finished executions.
+///
+/// The sizes are sampled in turn and each result is a median, so that changes in the machine's speed do not look like
+/// growth. Compaction happens in rare bursts that would distort a median, so it is reported separately as a mean.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn beside(
     nodes: usize,
     settings: &str,
@@ -87,14 +89,14 @@ async fn fill(cluster: &Cluster, size: usize) -> Result<(), String> {
     .map(drop)
 }
 
-/// Microseconds an item.
+/// CPU time per item, in microseconds.
 #[derive(Clone, Copy)]
 struct Cost {
     own: f64,
     compaction: f64,
 }
 
-/// In the order of [`SERIES`].
+/// Measures each cost once. The results are in the order of [`SERIES`].
 async fn sample(cluster: &Cluster) -> Result<[Cost; 3], String> {
     let api = cluster.api()?;
     let cost = |figures: Value| {

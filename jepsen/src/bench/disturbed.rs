@@ -1,4 +1,5 @@
-//! W16 and W17: lateness while the cluster has other worries, and elections while it has too much to do.
+//! Implements benchmarks W16 and W17: lateness during disruptions such as a leader crash, and elections under full
+//! load.
 
 use std::time::Duration;
 
@@ -24,17 +25,18 @@ const WINDOWS: [&str; 5] = [
     "bulk replay",
 ];
 const WINDOW_S: usize = 20;
-/// Queue, executions a window, and the milliseconds between the instants at which they are due.
+/// For each load: its queue, the number of executions per window, and the interval between due times in milliseconds.
 const LOADS: [(&str, usize, usize); 3] = [
     ("steady", 200 * WINDOW_S, 5),
     ("every_second", 1_000 * WINDOW_S, 1_000),
     ("burst", 10_000, 1_000 * WINDOW_S),
 ];
 
-/// W16: three nodes with `count` dead letters bear the [`LOADS`], all at once, in each of the [`WINDOWS`].
+/// Benchmark W16: runs all [`LOADS`] together during each disruption in [`WINDOWS`], on three nodes with `count` dead
+/// letters.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), String> {
     let settings = format!("{settings}\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
     let mut cluster = Cluster::start(3, &settings).await?;
@@ -43,7 +45,7 @@ pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), St
     let mut killed = 0;
     for window in WINDOWS {
         if window == "snapshot install" {
-            // What the killed node lacks leaves the log.
+            // Purge the log entries that the killed node lacks, so that it needs a snapshot.
             let leader = cluster.leader(WIDE).await?;
             let made = api.at(leader, reqwest::Method::POST, "/v1/cluster:snapshot", None);
             made.await?.success()?;
@@ -70,7 +72,7 @@ pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), St
                     let body =
                         json!({"action": "replay", "filter": {"queue": "dead"}, "rate": 1_000});
                     post(&api, "/v1/operations", &body).await?;
-                    // Without workers it would wait after its first thousand.
+                    // Without workers, the bulk replay would stall after its first thousand executions.
                     drain(&api, "dead", 1_000 * WINDOW_S, BATCHED, LONG).await?;
                 }
                 _ => {}
@@ -118,10 +120,11 @@ pub(super) async fn bury(api: &Api, queue: &'static str, count: usize) -> Result
     .await
 }
 
-/// W17: W1 and W2 without a pause for `minutes`, on three nodes.
+/// Benchmark W17: creates and completes executions (W1 and W2) nonstop for `minutes` on three nodes, and counts
+/// elections.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn full_load(minutes: usize, settings: &str) -> Result<(String, Value), String> {
     const ROUND: usize = 10_000;
     let cluster = Cluster::start(3, settings).await?;

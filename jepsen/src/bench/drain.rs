@@ -1,4 +1,4 @@
-//! Workers that claim and complete.
+//! Runs benchmark workers that claim and complete a queue's executions, and records their lateness.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,26 +18,26 @@ const RETRY_FOR: Duration = Duration::from_secs(60);
 /// How workers drain a queue.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Workers, each with a claim of its own in flight.
+    /// Number of workers. Each has one claim in flight.
     pub workers: usize,
-    /// Leases asked for at once.
+    /// Maximum number of leases per claim.
     pub max: usize,
-    /// Reports ride on the next claim instead of calls of their own.
+    /// Whether job results are sent with the next claim, rather than in separate requests.
     pub reports_inside: bool,
 }
 
-/// What the workers saw.
+/// Statistics that the workers collect while draining a queue.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Executions completed.
     pub completed: usize,
-    /// Lateness of each first lease, in milliseconds, as the server says.
+    /// Lateness of each first lease, in milliseconds, as reported by the server.
     pub lateness_ms: Vec<u64>,
     /// Executions leased more than once.
     pub repeated: usize,
-    /// Lateness by due minute (milliseconds since the epoch of the minute).
+    /// Lateness grouped by the minute of the due time (`YYYY-MM-DDTHH:MM`).
     pub by_minute: BTreeMap<String, Vec<u64>>,
-    /// The same by tenant.
+    /// Lateness grouped by tenant.
     pub by_tenant: BTreeMap<String, Vec<u64>>,
 }
 
@@ -110,10 +110,10 @@ struct Shared {
     seen: Mutex<(Seen, std::collections::BTreeSet<String>)>,
 }
 
-/// Drains `queue` until `want` executions are completed. Answers what was seen and how long it took.
+/// Drains `queue` until `want` executions are completed. Returns the statistics and the elapsed time.
 ///
 /// # Errors
-/// The first failed call, or `deadline`.
+/// Fails if a request fails or `deadline` passes.
 pub async fn drain(
     api: &Api,
     queue: &str,
@@ -163,7 +163,7 @@ pub(super) async fn drain_to(
 }
 
 async fn work(shared: Arc<Shared>, number: usize) -> Result<(), String> {
-    // Drains may run side by side, and a request id names a claim of its worker.
+    // Several queues may be drained at once, so include the queue to keep worker ids and request ids unique.
     let worker = format!("{}-{number}", shared.queue);
     let path = format!("/v1/queues/{}/leases:claim", shared.queue);
     let mut reports: Vec<Report> = Vec::new();

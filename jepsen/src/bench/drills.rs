@@ -1,4 +1,5 @@
-//! W7 to W10: what an operator's bad day costs. Each starts the cluster that it needs, and fails if work is lost or doubled.
+//! Implements benchmarks W7 to W10: failover, rolling restarts, snapshot transfer and bulk operations. Each starts its
+//! own cluster, and fails if work is lost or duplicated.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,8 @@ use crate::watcher::Watchers;
 
 const LONG: Duration = Duration::from_secs(1_800);
 const FAR_MS: u64 = 30 * 86_400_000;
-/// Schedules that fire every second, spread over it, so that a gap shows at its true length.
+/// Number of schedules that fire every second. They are staggered, so that the length of an outage is measured
+/// accurately.
 const TICKS: usize = 50;
 
 async fn ticking(settings: &str) -> Result<(Cluster, Api), String> {
@@ -34,10 +36,11 @@ async fn ticking(settings: &str) -> Result<(Cluster, Api), String> {
     Ok((cluster, api))
 }
 
-/// W7: from the end of a leader to the next grant, `rounds` times. One that `vanishes` is stopped and closes no connection.
+/// Benchmark W7: measures the time from a leader's failure to the next lease grant, `rounds` times. With `vanishes`,
+/// the leader is suspended instead of killed, so its connections stay open.
 ///
 /// # Errors
-/// The first failed call, or an occurrence that was lost or doubled.
+/// Fails if a request fails, or an occurrence is lost or duplicated.
 pub async fn failover(
     rounds: usize,
     vanishes: bool,
@@ -50,7 +53,7 @@ pub async fn failover(
     let claim = json!({"worker_id": "probe", "wait_ms": 0, "lease_ms": 3_600_000});
     let mut gaps = Vec::new();
     for _ in 0..rounds {
-        // Longer than a node waits between two early elections.
+        // Wait longer than a node's minimum interval between two early elections.
         sleep(Duration::from_millis(2_100)).await;
         let leader = cluster.leader(WIDE).await?;
         let ended = Instant::now();
@@ -89,10 +92,11 @@ pub async fn failover(
     ))
 }
 
-/// W8: every node is restarted `rounds` times, while `punctual worker` works and `punctual execution submit` submits.
+/// Benchmark W8: restarts every node `rounds` times while `punctual worker` and `punctual execution submit` are
+/// running.
 ///
 /// # Errors
-/// A failed submission, an execution that was made or started twice, a node that does not exit with 0.
+/// Fails if a submission fails, an execution is created or started twice, or a node's exit code is not 0.
 pub async fn rolling_restart(rounds: usize) -> Result<(String, Value), String> {
     let (mut cluster, api) = ticking("").await?;
     let servers = [0, 1, 2].map(|node| cluster.url(node)).join(",");
@@ -162,7 +166,7 @@ pub async fn rolling_restart(rounds: usize) -> Result<(String, Value), String> {
     Ok(("W8 rolling restarts".into(), figures))
 }
 
-/// Submits large payloads that do not compress, until the state of node 0 has `bytes`.
+/// Submits large incompressible payloads until the state directory of node 0 reaches `bytes` in size.
 async fn fill(cluster: &Cluster, bytes: u64) -> Result<(), String> {
     const ROUND: usize = 200;
     for round in 0.. {
@@ -180,10 +184,11 @@ async fn fill(cluster: &Cluster, bytes: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// W9: an empty node gets `bytes` of state by snapshot: how fast, and with how much more memory on either side.
+/// Benchmark W9: sends a snapshot of size `bytes` to an empty node, and measures the speed and both nodes' extra
+/// memory.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     let port = Port::reserve()?;
     let address = port.address;
@@ -194,7 +199,7 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     api.at(0, Method::POST, "/v1/cluster:snapshot", None)
         .await?
         .success()?;
-    // Memory that loading left behind would hide what sending takes.
+    // Restart the node, because memory left over from loading would hide the memory used for sending.
     cluster.kill(0);
     cluster.spawn(0)?;
     cluster.ready(WIDE).await?;
@@ -237,10 +242,10 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     Ok(("W9 snapshot to an empty node".into(), figures))
 }
 
-/// W10: `count` executions are cancelled by [`operate`].
+/// Benchmark W10: cancels `count` executions in bulk.
 ///
 /// # Errors
-/// Those of [`operate`].
+/// Fails if [`run_bulk_operations`] fails.
 pub async fn cancel(count: usize) -> Result<(String, Value), String> {
     let mut cluster = Cluster::start(3, "").await?;
     let due = wall_ms() + FAR_MS;
@@ -248,10 +253,11 @@ pub async fn cancel(count: usize) -> Result<(String, Value), String> {
     operate(&mut cluster, "cancel", count).await
 }
 
-/// W10 with `count` dead letters, and workers for what is replayed: without them an operation waits.
+/// Benchmark W10: replays `count` dead letters in bulk. Workers run the replays, because the operation would otherwise
+/// stall.
 ///
 /// # Errors
-/// Those of [`operate`], or a dead letter that did not run exactly once.
+/// Fails if [`run_bulk_operations`] fails, or a dead letter does not run exactly once.
 pub async fn replay(count: usize) -> Result<(String, Value), String> {
     let mut cluster = Cluster::start(3, "").await?;
     let api = cluster.api()?;
@@ -267,11 +273,12 @@ pub async fn replay(count: usize) -> Result<(String, Value), String> {
     Ok((name, figures))
 }
 
-/// Two operations on the queue `bulk`. The first is aborted after it has run beside steady work; the second does the rest, and
-/// loses its leader.
+/// Runs two bulk operations on the queue `bulk`. The first runs alongside a steady load, and is then aborted. The
+/// second processes the rest while the leader is killed.
 ///
 /// # Errors
-/// The first failed call, counts that do not add up, an operation that stood still, or a doubled lateness of the other work.
+/// Fails if a request fails, the counts do not add up, an operation stalls, or the steady load's lateness more than
+/// doubles.
 async fn operate(
     cluster: &mut Cluster,
     action: &str,

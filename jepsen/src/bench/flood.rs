@@ -1,6 +1,6 @@
-//! The lateness of other work, and the nodes' memory, while many jobs print as fast as they can.
+//! Measures the lateness of other work, and the nodes' memory, while many jobs write log output as fast as they can.
 //!
-//! The jobs are simulated, because real ones would take the processors away from the nodes. Each worker always has more output
+//! The jobs are simulated, because real ones would take CPU time from the nodes. Each worker always has more output
 //! than it may send, and sends it at the pace of `punctual worker`.
 
 use std::time::Duration;
@@ -19,15 +19,15 @@ use crate::http::Api;
 
 const JOBS: usize = 200;
 const WORKERS: usize = 10;
-/// Other work, in executions per second.
+/// Rate of the steady load, in executions per second.
 const RATE: usize = 200;
 const REQUEST_BYTES: usize = 512 * 1024;
 const LONG: Duration = Duration::from_secs(600);
 
-/// Measures `seconds` of steady work in a quiet cluster, and then beside the flood.
+/// Measures a steady load for `seconds`, first alone and then while other jobs flood their logs.
 ///
 /// # Errors
-/// The first failed request.
+/// Fails if a request fails.
 pub async fn flood(cluster: &Cluster, seconds: usize) -> Result<(String, Value), String> {
     let api = cluster.api()?;
     let quiet = steady(&api, seconds).await?;

@@ -1,4 +1,4 @@
-//! The search by an indexed label among many executions.
+//! Benchmarks searching many executions by an indexed label.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;

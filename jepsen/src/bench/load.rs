@@ -1,4 +1,4 @@
-//! Submitting work.
+//! Generates payloads and submits executions for the benchmarks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::http::Api;
 
-/// A payload of 100 bytes of JSON that no other `i` has, so that compression finds little.
+/// Returns a 100-byte JSON payload that is unique to `i`, so that it compresses poorly.
 #[must_use]
 pub fn payload_of(i: usize) -> Value {
     let mut state = u64::try_from(i).unwrap_or(u64::MAX);
@@ -22,7 +22,7 @@ pub fn payload_of(i: usize) -> Value {
     json!({"text": text})
 }
 
-/// SplitMix64: cheap, and good enough to look like other people's data.
+/// Returns the next SplitMix64 number. The generator is cheap, and random enough to imitate user data.
 const fn draw(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
@@ -31,18 +31,18 @@ const fn draw(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// `bytes` of text that hardly compresses and that no other `i` has.
+/// Returns `bytes` bytes of text that is unique to `i` and compresses poorly.
 pub(super) fn noise(i: usize, bytes: usize) -> String {
     let mut state = u64::try_from(i).unwrap_or(u64::MAX);
     let drawn = std::iter::repeat_with(|| draw(&mut state).to_le_bytes()).flatten();
-    // Between the quote and the backslash, which JSON would escape.
+    // Use only the ASCII characters between `"` and `\`, so that JSON needs no escapes.
     drawn
         .take(bytes)
         .map(|byte| char::from(b'#' + byte % 57))
         .collect()
 }
 
-/// Now on this machine's wall clock, in milliseconds since the epoch.
+/// The current wall-clock time, in milliseconds since the Unix epoch.
 #[must_use]
 #[allow(clippy::disallowed_methods, reason = "the harness lives in real time")]
 pub fn wall_ms() -> u64 {
@@ -70,10 +70,10 @@ pub fn rfc3339(ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{millis:03}Z")
 }
 
-/// Runs `count` calls with `in_flight` at once; `call` gets the number of the call.
+/// Runs `call` for each index in `0..count`, with up to `in_flight` running at once.
 ///
 /// # Errors
-/// The first failed call.
+/// Returns the first error from `call`.
 pub async fn spread<F, Fut>(count: usize, in_flight: usize, call: F) -> Result<(), String>
 where
     F: Fn(usize) -> Fut + Send + Sync + 'static,
@@ -99,21 +99,21 @@ where
     Ok(())
 }
 
-/// A POST that is repeated on 429 and 503 (with an idempotent body, or where a repeat does no harm).
+/// Sends a POST request, and retries on 429 and 503. The request must be safe to repeat.
 ///
 /// # Errors
-/// Anything but a success.
+/// Fails unless the final response is a success.
 pub async fn post(api: &Api, path: &str, body: &Value) -> Result<Value, String> {
     api.retry(Method::POST, path, Some(body), Duration::from_secs(60))
         .await?
         .success()
 }
 
-/// Submits `count` executions to `queue` in batches of 500, 8 in flight; `due_ms(i)` gives each one's due time (`None`:
-/// now).
+/// Submits `count` executions to `queue` in batches of 500, with 8 requests in flight. `due_ms(i)` gives each due time,
+/// or `None` for now.
 ///
 /// # Errors
-/// The first failed call or item.
+/// Fails if a request or a batch item fails.
 pub async fn submit_batches(
     api: &Api,
     queue: &str,
@@ -137,7 +137,7 @@ pub async fn submit_batches(
     .await
 }
 
-/// Execution number `i` to submit.
+/// Builds the submission JSON for execution number `i`.
 #[must_use]
 pub fn item(queue: &str, i: usize, due_ms: Option<u64>) -> Value {
     let mut item = json!({"kind": "bench", "queue": queue, "payload": payload_of(i)});
@@ -147,10 +147,10 @@ pub fn item(queue: &str, i: usize, due_ms: Option<u64>) -> Value {
     item
 }
 
-/// Every item of a batch answer must be a success.
+/// Checks that a batch response has `expected` items, and that all succeeded.
 ///
 /// # Errors
-/// The first item that is not.
+/// Reports a wrong count, or the first failed item.
 pub fn check_batch(answer: &Value, expected: usize) -> Result<(), String> {
     let items = answer
         .get("items")

@@ -1,4 +1,5 @@
-//! The mission benchmark: one tenant's burst at the top of an hour, among millions of schedules and other tenants' steady work.
+//! Implements the `mission` benchmark: one tenant's burst at the top of an hour, among millions of schedules and other
+//! tenants' steady work.
 
 mod population;
 
@@ -19,7 +20,8 @@ use crate::cluster::Cluster;
 use crate::procfs;
 use crate::wait::WIDE;
 
-/// Steady work counts if it is due this soon after the burst. A longer window would hide the jobs that the burst delays.
+/// Steady jobs are measured if they are due within this many seconds after the burst. A longer window would hide the
+/// jobs that the burst delays.
 const WINDOW_S: usize = 10;
 /// Time to run the jobs that became due while no node was running.
 const CATCH_UP_MS: u64 = 90_000;

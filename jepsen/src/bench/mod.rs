@@ -1,12 +1,14 @@
-//! Benchmarks that print JSON lines.
+//! Benchmarks real server processes over HTTP, and prints the results as JSON lines. Run it with `scripts/bench`.
 //!
-//! Purpose: measure real processes over HTTP: W1 create, W2 claim and complete, W3 a burst due at one instant, W4 steady
-//! load, W5 resting schedules, W6 every-minute schedules, W7 to W10 drills, W11 the console, W12 to W14 crowds,
-//! W15 four decades, W16 and W17 hard times, and the mission.
-//! Callers: the `bench` binary (`scripts/bench`).
-//! Invariants: a figure is what clients or `/proc` saw in this run; nothing is acknowledged before a majority has synced
-//! it (the product's default); payloads have 100 bytes; client and servers share the machine, so server CPU per
-//! execution is the steadier figure.
+//! The benchmarks are: W1 create, W2 claim and complete, W3 a burst, W4 steady load, W5 idle schedules, W6 every-minute
+//! schedules, W7 to W10 failover and maintenance, W11 the console, W12 to W14 high concurrency, W15 data growth, W16
+//! and W17 disruptions, and `mission`, a burst at full scale.
+//!
+//! Invariants:
+//! 1. Every measurement comes from the clients or from `/proc` during this run.
+//! 2. No write is acknowledged before a majority has synced it, which is the product's default.
+//! 3. Payloads have 100 bytes.
+//! 4. Clients and servers share the machine, so server CPU time per execution is the more stable measurement.
 
 pub mod crowds;
 pub mod decades;

@@ -1,4 +1,4 @@
-//! W11: the console in front of many rows, and of many viewers.
+//! Implements benchmark W11, which measures the web console with many stored rows and many viewers.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::http::Api;
 use crate::observe::{EXECUTIONS, claim};
 
 const VIEWERS: u32 = 300;
-/// How often the overview asks for news, and how many such rounds are watched.
+/// The refresh interval of the overview page. CPU use is measured over `ROUNDS` intervals.
 const REFRESH: Duration = Duration::from_secs(5);
 const ROUNDS: u32 = 4;
 
-/// Makes dead letters of all that is ready in the queue `dead`.
+/// Turns every ready execution in the queue `dead` into a dead letter.
 async fn fail_all(api: Api, worker: String) -> Result<(), String> {
     loop {
         let leases = claim(&api, "dead", &worker, (100, 1_000, 60_000)).await?;
@@ -43,10 +43,11 @@ async fn fail_all(api: Api, worker: String) -> Result<(), String> {
     }
 }
 
-/// Loads `count` schedules, ready executions and dead letters each; then time and bytes of every page, and what open pages cost.
+/// Creates `count` each of schedules, ready executions and dead letters. Then measures every page's latency and size,
+/// and the CPU cost of open pages.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn pages(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     let api = cluster.api()?;
     put_schedules(&api, "w11", count, rule).await?;
@@ -102,13 +103,13 @@ pub async fn pages(cluster: &Cluster, count: usize) -> Result<(String, Value), S
     ))
 }
 
-/// What the servers take of one core while so many browsers have the overview open.
+/// Measures the servers' CPU use, in percent of one core, while `viewers` browsers have the overview open.
 async fn cpu_percent(cluster: &Cluster, api: &Api, viewers: u32) -> Result<f64, String> {
     let mut browsers = JoinSet::new();
     for viewer in 0..viewers {
         browsers.spawn(keep_open(api.clone(), REFRESH * viewer / viewers));
     }
-    // Until all have come and have their turns.
+    // Wait until all viewers have connected and refresh regularly.
     sleep(REFRESH * 2).await;
     let before = cluster.usage().cpu_ms;
     sleep(REFRESH * ROUNDS).await;
@@ -121,7 +122,7 @@ async fn cpu_percent(cluster: &Cluster, api: &Api, viewers: u32) -> Result<f64, 
     }
 }
 
-/// Asks for news as the console's script does.
+/// Refreshes the overview repeatedly, as the console's script does.
 async fn keep_open(api: Api, mut pause: Duration) -> Result<(), String> {
     loop {
         sleep(pause).await;

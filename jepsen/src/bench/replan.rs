@@ -1,4 +1,5 @@
-//! A holiday, then zone data, that move every one of many schedules beside steady work.
+//! Benchmarks recomputing many schedules under a steady load, first after a new holiday and then after a time zone
+//! update.
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ const DAY_MS: u64 = 86_400_000;
 /// How long [`steady`] waits before its first execution.
 const LEAD: Duration = Duration::from_secs(5);
 
-/// Times the dry run and the replanning of both changes, and a forecast.
+/// Times the dry run and the replanning for a holiday and for a time zone update, and then times a forecast.
 ///
 /// # Errors
-/// The first failed call; a schedule that was not listed or did not move; replanning that takes over a minute, or doubles the lateness
-/// of other work.
+/// Fails if a request fails, or a schedule is not listed or does not move. Also fails if replanning takes over a
+/// minute, or more than doubles the lateness of other work.
 pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     let api = cluster.api()?.with_patience(wait::WIDE);
     let now = wall_ms();
@@ -36,7 +37,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     api.put(CALENDAR, &json!({})).await?.success()?;
     let rule = json!({"cron": "0 12 * * *", "time_zone": "Asia/Tokyo", "calendars": ["bank"], "start_at": format!("{holiday}T00:00:00Z")});
     put_schedules(&api, "moved", count, move |_| rule.clone()).await?;
-    // As long as the replanning may take.
+    // Run the steady load for as long as the replanning may take.
     let seconds = (count * 60 / 100_000).max(2);
     let mut figures =
         json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
@@ -59,7 +60,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
         let dry_run_ms = millis(began.elapsed());
         let (beside, replan_ms) =
             tokio::try_join!(steady(cluster, 200, seconds), change(&api, path, &body))?;
-        // Both changes move to later times, so the earliest schedule speaks for all.
+        // Both changes move runs later, so checking the earliest run shows that all schedules moved.
         let first = api.get("/v1/upcoming?count=1").await?.success()?;
         if listed != count
             || first["occurrences"][0]["next"]["nominal_at"] != format!("{day}T{hour}:00:00.000Z")
@@ -79,7 +80,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     Ok((format!("{count} schedules replanned"), figures))
 }
 
-/// A calendar has under `status` what zone data has at the top.
+/// Returns the status fields: nested under `status` for a calendar, and at the top level for time zone data.
 fn status(answer: &Value) -> &Value {
     answer.get("status").unwrap_or(answer)
 }

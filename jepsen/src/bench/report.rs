@@ -1,4 +1,4 @@
-//! The form of a result: one JSON object a line.
+//! Summarises and compares benchmark results, and formats each as one line of JSON.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use serde_json::{Map, Value, json};
 
 use crate::procfs;
 
-/// Where and on what a run was measured.
+/// The cluster size, version and settings of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Nodes of the cluster.
+    /// Number of nodes in the cluster.
     pub nodes: usize,
-    /// Version of the binary, as it says itself.
+    /// The version that the binary reports.
     pub version: String,
-    /// What differs from the defaults.
+    /// The settings that differ from the defaults.
     pub config: String,
 }
 
-/// One result line.
+/// Formats one benchmark result as a line of JSON.
 #[must_use]
 pub fn line(setting: &Setting, workload: &str, figures: Value) -> String {
     let mut out = Map::new();
@@ -44,7 +44,8 @@ pub fn percentiles(mut values: Vec<u64>) -> Value {
     json!({"count": values.len(), "p50": at(500), "p95": at(950), "p99": at(990), "max": at(1_000)})
 }
 
-/// Which figures are more than 1.5 times the `recorded` ones (by workload, then by name) in every one of `runs`, or missing.
+/// Lists the metrics that are missing, or exceed 1.5 times their `recorded` value in all `runs`. `recorded` is keyed by
+/// workload, then by metric name.
 #[must_use]
 pub fn regressions(recorded: &Value, runs: &[(String, Value)]) -> Vec<String> {
     let mut found = Vec::new();
@@ -73,10 +74,11 @@ pub fn per_item(total: u64, items: u64) -> f64 {
     (total as f64 / items.max(1) as f64 * 10.0).round() / 10.0
 }
 
-/// Compares the lateness of work beside something with that in quiet.
+/// Compares the lateness under extra load (`beside`) with the baseline (`quiet`).
 ///
 /// # Errors
-/// When its p99 is over twice as high. Below 20 ms the timer's tick and one slow sync decide, so less counts as 20.
+/// Fails if the p99 more than doubles. A baseline below 20 ms counts as 20 ms, because the timer tick or one slow sync
+/// dominates such values.
 pub fn not_doubled(quiet: &Value, beside: &Value) -> Result<(), String> {
     match (quiet["p99"].as_u64(), beside["p99"].as_u64()) {
         (Some(before), Some(now)) if now <= 2 * before.max(20) => Ok(()),

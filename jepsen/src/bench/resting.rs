@@ -1,4 +1,4 @@
-//! W5: schedules that rest.
+//! Implements benchmark W5, which measures the cost of storing many idle schedules.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::bench::workloads::put_schedules;
 use crate::cluster::Cluster;
 use crate::procfs;
 
-/// How long idle CPU is watched.
+/// Duration of the idle CPU measurement.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Once a year, spread over the days, hours and minutes of a month that lies two to eight months ahead.
+/// Returns a yearly rule for schedule `i`. The rules' next times are spread over two to eight months from now.
 pub(super) fn rule(i: usize) -> Value {
     let this_month = usize::try_from(wall_ms() / 2_629_746_000 % 12).unwrap_or(0);
     let (minute, hour, day) = (i % 60, i / 60 % 24, 1 + i / 1_440 % 28);
@@ -24,11 +24,11 @@ pub(super) fn rule(i: usize) -> Value {
     json!({"cron": cron, "time_zone": "Europe/Paris"})
 }
 
-/// Creates `count` schedules that fire next in a month or later, then measures bytes, memory, idle CPU and the restart
-/// of node 1, with its memory after that; then W12 beside them.
+/// Creates `count` schedules that do not fire for at least a month. Measures disk size, memory, idle CPU, and the first
+/// node's restart time and memory. Then runs the every-second benchmark (W12) on the same cluster.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn resting(cluster: &mut Cluster, count: usize) -> Result<(String, Value), String> {
     let api = cluster.api()?;
     let before = cluster.usage();
@@ -43,7 +43,7 @@ pub async fn resting(cluster: &mut Cluster, count: usize) -> Result<(String, Val
     }
     let load_ms = millis(started.elapsed());
     let loaded = cluster.usage();
-    // Let flushes and compactions that loading caused come to rest before the idle CPU is read.
+    // Let the flushes and compactions caused by loading finish before measuring idle CPU.
     sleep(IDLE).await;
     let (idle_from, bytes) = (
         cluster.usage(),

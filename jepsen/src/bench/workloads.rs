@@ -1,4 +1,5 @@
-//! W1 to W4 and W6.
+//! Implements the basic benchmarks: creating executions (W1), completing them (W2), a burst (W3), a steady load (W4)
+//! and every-minute schedules (W6).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl<'a> Meter<'a> {
         let compaction_ms = compaction_ms(self.cluster).saturating_sub(self.compaction_ms);
         json!({
             "compaction_us_per_item": per_item(compaction_ms * 1_000, items),
-            // Both sides are slower on a slower machine, so this is what two machines can compare.
+            // A slower machine slows both server and client, so this ratio can be compared across machines.
             "server_cpu_percent_of_client": cpu_us / 10 / own_ms.max(1),
             "rss_mib": self.cluster.usage().rss_bytes >> 20,
             "disk_kib": procfs::bytes_below(&self.cluster.data_dir(0)) >> 10,
@@ -74,12 +75,13 @@ fn compaction_ms(cluster: &Cluster) -> u64 {
     pids.map(procfs::compaction_ms).sum()
 }
 
-/// W1: creates executions due now, one a call with 64 in flight, then by batches of 500. W2: claims and completes them
-/// with 16 workers: one at a time with two calls each, one at a time with the report inside the next claim, then a
-/// hundred at a time with reports inside the next claim.
+/// Benchmark W1 creates executions: first one per request with 64 in flight, then in batches of 500.
+///
+/// Benchmark W2 claims and completes them with 16 workers, in three ways: singly with a separate report request, singly
+/// with the report in the next claim, and 100 at a time with the reports in the next claim.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn create_and_drain(
     cluster: &Cluster,
     count: usize,
@@ -89,7 +91,7 @@ pub async fn create_and_drain(
     let meter = Meter::start(cluster);
     let caller = api.clone();
     spread(count, 64, move |i| {
-        // Over all nodes, as behind a load balancer. Otherwise the result would depend on which node was elected.
+        // Spread requests over all nodes, like a load balancer, so that the result does not depend on which node leads.
         let api = caller.clone().starting_at(i);
         async move {
             let body = item("w1-single", i, None);
@@ -134,10 +136,10 @@ pub async fn create_and_drain(
     Ok(lines)
 }
 
-/// W1 with `Prefer: return=minimal`.
+/// Benchmark W1, creating executions with the header `Prefer: return=minimal`.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     let (api, meter) = (cluster.api()?, Meter::start(cluster));
     spread(count, 64, move |i| {
@@ -158,10 +160,11 @@ pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, 
     ))
 }
 
-/// W3: `count` executions due at one instant, taken by the hundred or `singly`.
+/// Benchmark W3: `count` executions are due at the same instant. Workers claim 100 at a time, or one if `singly` is
+/// set.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn burst(
     cluster: &Cluster,
     count: usize,
@@ -169,7 +172,7 @@ pub async fn burst(
 ) -> Result<(String, Value), String> {
     let api = cluster.api()?;
     let queue = format!("w3-{count}");
-    // Far enough ahead that loading is over before the instant comes.
+    // Set the due time far enough ahead for loading to finish first.
     let lead_ms = 5_000 + u64::try_from(count).unwrap_or(0) / 5;
     let due = wall_ms() + lead_ms;
     submit_batches(&api, &queue, count, move |_| Some(due)).await?;
@@ -195,10 +198,10 @@ pub async fn burst(
     Ok((format!("W3 {count} due at one instant{how}"), figures))
 }
 
-/// W4: `per_second` executions a second for `seconds`.
+/// Benchmark W4: runs `per_second` executions per second for `seconds` seconds.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn steady(
     cluster: &Cluster,
     per_second: usize,
@@ -228,10 +231,10 @@ pub async fn steady(
     Ok((format!("W4 {per_second} a second for {seconds} s"), figures))
 }
 
-/// W6: `count` schedules that fire every minute, over `minutes` whole minutes.
+/// Benchmark W6: `count` schedules fire every minute for `minutes` minutes.
 ///
 /// # Errors
-/// The first failed call.
+/// Fails if a request fails.
 pub async fn every_minute(
     cluster: &Cluster,
     count: usize,
@@ -259,10 +262,11 @@ pub async fn every_minute(
     ))
 }
 
-/// Creates schedules `<prefix>-<i>` with rule `rule(i)` and a payload of their own in batches of 500, 8 in flight.
+/// Creates schedules named `<prefix>-<i>`, each with the rule `rule(i)` and a unique payload. Sends batches of 500,
+/// with 8 in flight.
 ///
 /// # Errors
-/// The first failed call or item.
+/// Fails if a request or a batch item fails.
 pub async fn put_schedules(
     api: &Api,
     prefix: &str,

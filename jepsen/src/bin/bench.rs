@@ -1,4 +1,4 @@
-//! `scripts/bench`: measures real nodes and prints one JSON line a result.
+//! Implements `scripts/bench`, which benchmarks real nodes and prints each result as a line of JSON.
 
 #![allow(
     clippy::print_stdout,
@@ -17,7 +17,7 @@ use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 
-/// Added to each node's configuration, except in the mission; everything else is the default.
+/// Settings added to each node's default configuration, except in the `mission` benchmark.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
 
 /// Measures a punctual release build on this machine.
@@ -62,7 +62,7 @@ struct Options {
 }
 
 impl Options {
-    /// By what the amounts of work are divided.
+    /// The divisor for all benchmark sizes.
     const fn scale(&self) -> usize {
         if self.quick { 10 } else { 1 }
     }
@@ -75,7 +75,7 @@ impl Options {
 #[tokio::main]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    // A connection for each of ten thousand workers.
+    // Raise the open file limit, because each of up to 10,000 workers needs a connection.
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _as_it_was = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
@@ -145,7 +145,7 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     Ok(all)
 }
 
-/// Runs each measurement on a fresh cluster, so that none pays for another's data.
+/// Runs each measurement on a fresh cluster, so that data from one cannot slow down another.
 async fn measure(
     options: &Options,
     workload: &str,

@@ -1,4 +1,5 @@
-//! `scripts/chaos`: see `docs/guides/chaos-testing.md`.
+//! Implements `scripts/chaos`, which injects faults into a cluster and checks the results. See
+//! `docs/guides/chaos-testing.md`.
 
 #![allow(
     clippy::print_stdout,
@@ -50,7 +51,8 @@ async fn main() -> ExitCode {
         Some(Task::Soak(options)) => soak::soak(&options).await,
         Some(Task::Ledger { file }) => soak::ledger(&file),
         None => {
-            // A user's command expects the machine's network.
+            // Do not isolate the network if the user gave servers or commands, because those need the machine's
+            // network.
             if run.servers.is_empty() && run.heal.is_none() && !run.proxy && !run.isolated {
                 network::isolate();
             }
@@ -58,7 +60,7 @@ async fn main() -> ExitCode {
         }
     };
     match &judged {
-        // The exit code tells the verdict also when a pipe was closed.
+        // Ignore write errors, so that the exit code reports the verdict even if stdout is closed.
         Ok((_, text)) => drop(writeln!(std::io::stdout(), "{text}")),
         Err(error) => eprintln!("chaos: {error}"),
     }

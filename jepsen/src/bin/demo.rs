@@ -1,7 +1,8 @@
-//! `scripts/demo`: three nodes, a real crontab, two workers that run its commands, and a leader killed at a random moment.
+//! Implements `scripts/demo`, which imports a crontab into three nodes, runs it with two workers, and kills the leader
+//! at a random moment.
 //!
-//! It shows live what fires, checks that everything due ran exactly once, stops what it started, and exits non-zero
-//! if anything due was not run, or run twice.
+//! The demo prints each run as it finishes, and stops its processes at the end. It exits with an error unless every due
+//! job ran exactly once.
 
 #![allow(
     clippy::print_stdout,
@@ -142,7 +143,7 @@ struct Show {
 }
 
 impl Show {
-    /// Prints what became final since the last look.
+    /// Prints the executions that have finished since the last call.
     async fn look(&mut self, api: &Api) -> Result<(), String> {
         let mut cursor = String::new();
         loop {
@@ -181,7 +182,7 @@ impl Show {
     }
 }
 
-/// Shows what fires; kills the leader at a random moment and brings it back.
+/// Prints runs as they finish. Kills the leader at a random moment, and restarts it later.
 async fn live(
     cluster: &mut Cluster,
     api: &Api,
@@ -191,7 +192,7 @@ async fn live(
     title("Live: what fires");
     let started = Instant::now();
     let end = Duration::from_secs(options.seconds.max(130));
-    // Anywhere in the middle of the run.
+    // Kill the leader between 20 and 80 seconds into the run.
     let kill_at = Duration::from_millis(20_000 + wall_ms() % 60_000);
     let mut killed: Option<(usize, Instant)> = None;
     let mut back = false;
@@ -230,7 +231,8 @@ async fn live(
     Ok(())
 }
 
-/// The (schedule, nominal time) pairs that the imported rules name between the two instants, by the preview of each rule.
+/// Returns the (schedule, scheduled time) pairs that are due between the two instants, according to the preview
+/// endpoint.
 async fn expected(
     api: &Api,
     from_ms: u64,

@@ -1,4 +1,4 @@
-//! An HTTP provider that misbehaves, to try the control plane against.
+//! Runs an HTTP provider with injected faults, for testing the control plane.
 
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 

@@ -1,9 +1,10 @@
-//! Calls of the API, each with one of three outcomes.
+//! Sends API requests, and classifies each outcome as success, failure or unknown. Workloads use a [`Client`], which
+//! records requests in the history. The harness uses [`ClusterApi`], which does not.
 //!
-//! Callers: workloads use a [`Client`], whose calls are in the history; the harness itself uses [`Servers`].
 //! Invariants:
-//! 1. A write has failed only when no connection was made or the answer is a 4xx. All else is unknown.
-//! 2. A client makes one call at a time, and takes a new process number after an unknown outcome.
+//! 1. A write counts as failed only if no connection was made or the response is a 4xx. After any other error, its
+//!    outcome is unknown.
+//! 2. A client sends one request at a time, and takes a new process number after an unknown outcome.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -17,14 +18,14 @@ use super::run::Run;
 use super::{Fallible, Fields, insist, rest, signed};
 use crate::http::Api;
 
-/// The fields of answers that are kept: the others would make a history ten times as long.
+/// The response fields that are recorded. Keeping all fields would make a history ten times as large.
 const KEPT: &str = "action after applied_index at at_least attempt attempts cause clock_ahead_ms concurrency_key count \
     created_at detail due_at ended_at event_id events execution_id fencing_token finished_at generation id in_office items joint kind \
     leader lease_expires_at lease_ms leased_at leases log_index log_time max_attempts members more next next_cursor node \
     nominal_at open_executions outcome payload plan_hash reason replay_of replayed results retry revision schedule_id state status \
     blocked last_error operation provider purpose step sync tenant term to transferred voter worker_id";
 
-/// Also turns instants into milliseconds since 1970.
+/// Removes null fields and those not in [`KEPT`], and converts timestamps to Unix milliseconds.
 fn slim(value: &mut Value) {
     static NAMES: std::sync::LazyLock<Vec<&str>> = std::sync::LazyLock::new(|| {
         let mut names: Vec<_> = KEPT.split(' ').collect();
@@ -52,7 +53,7 @@ pub(super) struct Request {
     path: String,
     body: Value,
     header: Option<(&'static str, String)>,
-    /// A list that is read to its end, each page from the next node if `true`.
+    /// If set, all pages of the list are read. With `Some(true)`, each page comes from the next node.
     pages: Option<bool>,
 }
 
@@ -83,7 +84,7 @@ impl Request {
         Self::new(Method::PUT, path, body)
     }
 
-    /// All pages, from one node. `path` has a query.
+    /// Reads all pages of a list from one node. `path` must have a query string.
     pub(super) fn list(path: impl Into<String>) -> Self {
         Self {
             pages: Some(false),
@@ -91,7 +92,7 @@ impl Request {
         }
     }
 
-    /// All pages, each from another node.
+    /// Reads all pages of a list, switching to the next node for each page.
     pub(super) fn roam(path: impl Into<String>) -> Self {
         Self {
             pages: Some(true),
@@ -105,14 +106,14 @@ impl Request {
     }
 }
 
-/// Outcome, answer and the code of the error.
+/// A request's outcome, response body and error code.
 type Reply = (Outcome, Value, String);
 
 pub(super) struct Servers {
     pub(super) urls: Vec<String>,
     http: Api,
     turn: Cell<usize>,
-    /// Short while there are faults, so that a silent node holds nobody for long.
+    /// The request timeout. It is short during faults, so that an unresponsive node does not block clients for long.
     pub(super) timeout: Cell<Duration>,
 }
 
@@ -209,7 +210,7 @@ impl Servers {
         }
     }
 
-    /// Asks the node that answered last; after an error the next one has its turn.
+    /// Sends the request to the node that responded last. After an error, later requests go to the next node.
     pub(super) async fn any(&self, request: &Request) -> Fallible<Value> {
         let node = self.turn.get();
         self.at(node, request)
@@ -217,7 +218,7 @@ impl Servers {
             .inspect_err(|_| self.turn.set(node + 1))
     }
 
-    /// For requests that are safe to repeat.
+    /// Retries the request until it succeeds or the wait times out. The request must be safe to repeat.
     pub(super) async fn surely(&self, request: &Request) -> Fallible<Value> {
         insist("an answer", async || self.any(request).await).await
     }
@@ -253,14 +254,14 @@ impl<'a> Client<'a> {
         if call.outcome == Outcome::Info {
             self.process = self.run.next_process();
         }
-        // Clients mostly stay, so that both sides of a partition keep some.
+        // Clients rarely switch nodes, so that both sides of a partition keep some clients.
         if self.route.below(5) == 0 || !call.is_ok() {
             self.node = self.route.below(self.run.servers.urls.len());
         }
         call
     }
 
-    /// Repeats a call that is safe to repeat, until it succeeds or the run is over.
+    /// Retries a request until it succeeds or the run is over. The request must be safe to repeat.
     pub(super) async fn repeat(&mut self, f: &str, mut value: Value, request: &Request) -> Call {
         loop {
             let call = self.call(f, value.clone(), request).await;

@@ -1,13 +1,14 @@
-//! Seeded choices (SplitMix64). Each generator has a stream of its own, so what it draws depends on the seed and its name alone.
+//! Generates seeded random numbers with SplitMix64. Each generator's output depends only on the seed and its stream
+//! name.
 
 use super::signed;
 
-/// One stream of choices.
+/// A seeded random number generator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// Equal seeds and names give equal choices.
+    /// Creates a generator. The same seed and stream name always give the same numbers.
     #[must_use]
     pub fn new(seed: u64, stream: &str) -> Self {
         let mix = |mut dice: Self, byte| Self(dice.draw() ^ u64::from(byte));
@@ -21,12 +22,12 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// From 0 up to `bound`, which is left out.
+    /// Returns a random number in `0..bound`.
     pub fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.draw() % bound.max(1) as u64).unwrap_or(0)
     }
 
-    /// Both ends included.
+    /// Returns a random number in `low..=high`.
     pub(super) fn between(&mut self, low: i64, high: i64) -> i64 {
         low + signed(self.draw() % (high.abs_diff(low) + 1))
     }

@@ -1,4 +1,5 @@
-//! The clients' history in EDN, for Jepsen's own checkers: whole, each register for Knossos, and all registers for Elle.
+//! Exports the clients' history in EDN format for Jepsen's checkers: the full history, one file per register for
+//! Knossos, and all registers for Elle.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +22,8 @@ fn edn(value: &Value) -> String {
     }
 }
 
-/// `shape` gives `:f` and `:value` of a call from its answer, which is nil in the invocation.
+/// Formats operations as EDN. `shape` formats `:f` and `:value` from an operation and its response, which is null for
+/// the invocation.
 fn operations(calls: &[&Call], shape: fn(&Call, &Value) -> String) -> String {
     let mut events = Vec::new();
     for call in calls {

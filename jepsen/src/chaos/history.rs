@@ -1,9 +1,8 @@
-//! What happened, as JSON lines: one when a call begins, one when it ends.
+//! Records a chaos run's history as JSON lines: one when an operation begins, and one when it ends.
 //!
-//! Callers: clients and nemeses write, checkers and the report read.
 //! Invariants:
-//! 1. The first line is written before the request is sent, the second after the answer came.
-//! 2. A call without a second line has an unknown outcome.
+//! 1. The first line is written before the request is sent, and the second after the response arrives.
+//! 2. An operation without a second line has an unknown outcome.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -16,15 +15,15 @@ use tokio::time::Instant;
 
 use super::{Fallible, Fields, signed};
 
-/// Nanoseconds, in which histories count.
+/// One millisecond in nanoseconds, the history's unit of time.
 pub(super) const MS: i64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Outcome {
     Ok,
-    /// It had no effect.
+    /// The operation failed and had no effect.
     Fail,
-    /// It may have had its effect, or may have it later.
+    /// The outcome is unknown: the operation may have taken effect, or may do so later.
     #[default]
     Info,
 }
@@ -39,12 +38,12 @@ impl Outcome {
     }
 }
 
-/// Both lines of a call.
+/// One operation in the history: a client request, a fault, or an observation by the harness.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Call {
-    /// Of its first line.
+    /// The index of the history line that began the operation.
     pub(super) index: i64,
-    /// A client's number, `nemesis` or `harness`.
+    /// Who performed the operation: a client's number, `nemesis` (the fault injector) or `harness`.
     pub(super) process: Value,
     pub(super) workload: String,
     pub(super) f: String,
@@ -76,7 +75,7 @@ impl Call {
         self.is_ok() && self.f == f
     }
 
-    /// What the cluster said to a worker's report or renewal.
+    /// The result of a worker's report or renewal, taken from the response.
     pub(super) fn result(&self) -> &Value {
         &self.answer["results"][0]
     }
@@ -111,7 +110,7 @@ pub(super) struct History {
     begun: Instant,
     lines: Cell<i64>,
     ended: RefCell<Vec<Call>>,
-    /// A line could not be written.
+    /// Whether any line could not be written.
     pub(super) is_torn: Cell<bool>,
 }
 
@@ -160,12 +159,12 @@ impl History {
         call
     }
 
-    /// Something that the harness saw: one line.
+    /// Records an observation by the harness as a single line.
     pub(super) fn note(&self, workload: &str, f: &str, value: Value) {
         self.note_in(&self.file, Call::new("harness", workload, f, value));
     }
 
-    /// The same in a file of `witness`: a worker, or the fenced resource.
+    /// Records an observation in the separate file of `witness`, such as a worker or the fenced resource.
     pub(super) fn testify(&self, witness: &str, workload: &str, f: &str, value: Value) {
         let path = self.dir.join(format!("truth/{witness}.jsonl"));
         match File::options().create(true).append(true).open(path) {
@@ -185,7 +184,7 @@ impl History {
     }
 }
 
-/// The history and what the witnesses wrote, in the order in which the calls began.
+/// Loads the history, including the workers' and other observers' files, in the order in which the operations began.
 pub(super) fn load(dir: &Path) -> Fallible<Vec<Call>> {
     let mut files = vec![dir.join("history.jsonl")];
     let truth = fs::read_dir(dir.join("truth"));

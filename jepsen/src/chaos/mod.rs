@@ -1,17 +1,17 @@
-//! `scripts/chaos`: breaks a cluster while clients use it, and judges what they saw.
+//! Implements `scripts/chaos`, which injects faults into a cluster while clients use it, and then checks the recorded
+//! history. As in Jepsen, a fault injector is called a *nemesis*. A run is one single-threaded process.
 //!
 //! ```text
 //! workloads ─► client ─► cluster ◄─ nodes, network ◄─ nemesis
 //!                 └────────► history ◄──────────────────┘
-//!                               └─► check ─► report, ledger
+//!                               └─► check ─► report, results file
 //! ```
 //!
-//! Callers: the `chaos` binary. A run is one process with one thread.
 //! Invariants:
-//! 1. The verdict is a function of the run's files.
-//! 2. It does not depend on the speed of the machine, unless `--timing` asks for that: waits end at [`PATIENCE`].
-//! 3. Faults touch only processes, namespaces and files that the run has made.
-//! 4. Whatever goes wrong in the harness makes the verdict unknown, never valid.
+//! 1. The verdict depends only on the run's files.
+//! 2. Without `--timing`, the verdict does not depend on the machine's speed: waits last up to two minutes.
+//! 3. Faults affect only processes, namespaces and files that the run created.
+//! 4. An error in the harness makes the verdict unknown, never valid.
 
 pub mod check;
 mod client;
@@ -35,17 +35,18 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-/// An error here is only ever shown.
+/// A result with a boxed error. The harness only displays errors, and never inspects them.
 pub type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// After this long a cluster without faults counts as stuck, on any machine.
+/// Time after which a cluster without faults counts as stuck, even on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn rest(ms: i64) {
     tokio::time::sleep(Duration::from_millis(ms.try_into().unwrap_or(0))).await;
 }
 
-/// Tries until it works; the error at the end of [`PATIENCE`] names `what` and the last obstacle.
+/// Retries `step` until it succeeds. After [`WAIT_TIMEOUT`], returns an error that includes `what` and the last
+/// failure.
 async fn insist<T>(what: &str, mut step: impl AsyncFnMut() -> Fallible<T>) -> Fallible<T> {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -63,7 +64,7 @@ fn require(holds: bool, otherwise: &str) -> Fallible {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
-/// Runs a program that must succeed; answers its output.
+/// Runs a program that must succeed, and returns its standard output.
 async fn execute(command: &mut Command) -> Fallible<String> {
     let name = command.as_std().get_program().display().to_string();
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
@@ -80,7 +81,7 @@ async fn shell(script: &str) -> Fallible<String> {
     execute(Command::new("sh").args(["-ec", script])).await
 }
 
-/// Two faults need system calls that safe Rust does not have.
+/// Compiles a C helper. Some faults need system calls that are not available in safe Rust.
 async fn compile(source: &str, to: &Path, flags: &[&str]) -> Fallible {
     let file = to.with_extension("c");
     fs::write(&file, source)?;
@@ -88,7 +89,7 @@ async fn compile(source: &str, to: &Path, flags: &[&str]) -> Fallible {
     Ok(())
 }
 
-/// Fields of JSON objects; what is missing is zero or empty.
+/// Reads fields of a JSON object. A missing field reads as zero or empty.
 trait Fields {
     fn int(&self, name: &str) -> i64;
     fn text(&self, name: &str) -> &str;

@@ -1,8 +1,10 @@
-//! The network between the nodes of a run. Clients always reach every node.
+//! Sets up the network between a run's nodes, and injects faults into it. Clients can always reach every node.
 //!
-//! With namespaces the harness is a router, with a veth pair to each node, and faults hit packets. Without, nodes reach each other
-//! through [`Links`], and faults hit bytes. Callers: `nodes`, `nemesis`.
-//! Invariant: `ip` is only run in a namespace that had no address. None has a name, so all end with their processes.
+//! With network namespaces, the harness is a router with a veth pair to each node, and faults affect packets. Otherwise
+//! nodes connect through the proxies in [`PeerProxies`], and faults affect TCP streams.
+//!
+//! Invariant: `ip` only configures a namespace that started without any address. The namespaces are unnamed, so they
+//! disappear with their processes.
 
 use std::cell::RefCell;
 use std::os::unix::process::CommandExt;
@@ -19,7 +21,7 @@ use crate::links::Links;
 const ROUTER: &str = "ip link set lo up; cd /proc/sys/net/ipv4; echo 1 >ip_forward
     echo 0 >conf/all/rp_filter; echo 0 >conf/default/rp_filter";
 
-/// Starts this program anew in a network namespace of its own, with `--isolated`. Returns only where that is not allowed.
+/// Re-executes this program with `--isolated` in a new network namespace. Returns only if that is not permitted.
 pub fn isolate() {
     let unshare = || {
         let mut command = std::process::Command::new("unshare");
@@ -42,7 +44,7 @@ pub fn isolate() {
     }
 }
 
-/// From one node to another, by their places.
+/// A one-way link, as the indexes of the sending and receiving nodes.
 pub(super) type Way = (usize, usize);
 
 pub(super) enum Network {
@@ -56,7 +58,7 @@ pub(super) enum Network {
     },
 }
 
-/// Starts a program that prints a byte when it is ready and ends with its input.
+/// Starts a helper program, and waits for the byte that it prints when ready. The program exits when its stdin closes.
 async fn attend(command: &mut Command) -> Fallible<Child> {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = piped.process_group(0).kill_on_drop(true).spawn()?;
@@ -98,7 +100,7 @@ impl Network {
     }
 
     pub(super) fn host(&self, node: usize) -> String {
-        // Addresses of its own for each run: a port that is free while its node is down could be taken.
+        // Each run uses its own addresses, so that another run cannot take a port while its node is down.
         let (pid, n) = (std::process::id(), node + 1);
         match self {
             Self::Namespaces { .. } => format!("10.77.{n}.2"),
@@ -106,7 +108,8 @@ impl Network {
         }
     }
 
-    /// Where the others reach `node`, which has the number `id` from now on and listens at `listens`.
+    /// Registers that `node` now has the id `id` and listens at `listens`. Returns the address that its peers should
+    /// use.
     pub(super) async fn connect(&self, node: usize, id: u64, listens: String) -> Fallible<String> {
         let Self::Proxy { links, ids } = self else {
             return Ok(listens);
@@ -115,7 +118,7 @@ impl Network {
         Ok(links.before(id, listens.parse()?).await?.to_string())
     }
 
-    /// `env`, in the network of `node`.
+    /// Returns a command that runs `env` in the network namespace of `node`.
     pub(super) fn enter(&self, node: usize) -> std::process::Command {
         let Self::Namespaces { holders, .. } = self else {
             return std::process::Command::new("env");
@@ -149,7 +152,7 @@ impl Network {
         shell(&script("del")).await.map(drop)
     }
 
-    /// Nothing goes these ways for `ms`, and nobody is told.
+    /// Silently blocks all traffic on the given links for `ms` milliseconds.
     pub(super) async fn cut(&self, ways: &[Way], ms: i64) -> Fallible {
         let Self::Proxy { links, ids } = self else {
             return self.divert(ways, "blackhole", ms).await;
@@ -162,7 +165,8 @@ impl Network {
         Ok(())
     }
 
-    /// Delays and loses what goes these ways for `ms`. Answers whether anything did; `None`: it cannot be done here.
+    /// Adds delay and packet loss to the given links for `ms` milliseconds. Returns whether any traffic was affected,
+    /// or `None` if this environment does not support the fault.
     pub(super) async fn degrade(
         &self,
         ways: &[Way],

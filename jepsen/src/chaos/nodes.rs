@@ -1,7 +1,8 @@
-//! The processes of a cluster that the run has started, each with a clock and a disk of its own (`machine.c`).
+//! Manages the node processes of a chaos run. The preloaded library `machine.c` injects each node's clock and disk
+//! faults.
 //!
-//! A node is named by its place, from 0. One that replaces it has the same place and address, and a new number.
-//! Callers: `run`, `nemesis`.
+//! Nodes are identified by their zero-based index (`place`). A replacement node has the same index and address, but a
+//! new node id.
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -21,16 +22,17 @@ use super::{Fallible, PATIENCE, compile, execute, require};
 use crate::cluster::{TOKEN, binary};
 use crate::process::NodeProcess;
 
-/// `max_clock_leap` of these clusters: less than the default, so that a run of a minute can see it broken.
+/// The nodes' `max_clock_leap` setting. It is below the default, so that a one-minute run can detect a violation.
 pub(super) const CLOCK_LEAP_MS: i64 = 10_000;
-/// A short log, so that snapshots happen.
+/// Node settings that keep the log short, so that snapshots happen.
 const SETTINGS: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"20s\"\nlog_tail_bytes = \"1MiB\"\n\
     [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
-/// A crowded machine keeps a leader with these.
+/// Longer Raft timeouts, which avoid needless elections on a busy machine.
 const SLOW_RAFT: &str =
     "[raft]\nheartbeat = \"250ms\"\nelection_min = \"600ms\"\nelection_max = \"900ms\"\n";
 
-/// In the order of `machine.c`.
+/// A field in the control file through which `machine.c` injects clock and disk faults. The order must match
+/// `machine.c`.
 #[derive(Clone, Copy)]
 pub(super) enum Dial {
     LeapMs,
@@ -48,16 +50,16 @@ pub(super) struct Node {
     pub(super) url: String,
     pub(super) data: PathBuf,
     pub(super) machine: PathBuf,
-    /// Something was done to this process after which it may stop by itself.
+    /// Whether an injected fault may legitimately make this process exit.
     pub(super) is_excused: Cell<bool>,
-    /// Which side of an upgrade it plays from its next start.
+    /// The `--rehearse-upgrade` value for the node's next start: `before` or `after`.
     pub(super) version: Cell<Option<&'static str>>,
     pub(super) process: NodeProcess,
     dials: File,
 }
 
 impl Node {
-    /// Sends the signal and waits for the end.
+    /// Sends the signal, and waits for the process to exit.
     pub(super) async fn stop(&self, signal: Signal) -> Fallible {
         if self.process.pid().is_some() {
             self.process.signal(signal)?;
@@ -92,7 +94,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts none yet. Configurations and logs go to `dir`.
+    /// Prepares the nodes without starting them. Their configuration files and logs go into `dir`.
     pub(super) async fn prepare(options: &Options, dir: &Path) -> Fallible<Self> {
         let scratch = tempfile::Builder::new()
             .prefix("punctual-chaos-")
@@ -156,7 +158,7 @@ impl Nodes {
         Ok(fs::write(&node.process.config, text)?)
     }
 
-    /// Unless it runs.
+    /// Starts the node, unless it is already running.
     pub(super) fn start(&self, place: usize) -> Fallible {
         let node = &self.all[place];
         if node.process.pid().is_some() {
@@ -168,7 +170,7 @@ impl Nodes {
             self.scratch.path().display()
         ));
         command.arg(binary());
-        // In a group of its own, so that Ctrl-C reaches only the harness.
+        // Use a separate process group, so that Ctrl-C reaches only the harness.
         command.env("CHAOS_MACHINE", &node.machine).process_group(0);
         let upgrade = node.version.get().map(|side| ["--rehearse-upgrade", side]);
         node.process
@@ -177,12 +179,13 @@ impl Nodes {
         Ok(())
     }
 
-    /// Puts an empty node with a new number in this place; answers the request that adds it.
+    /// Replaces the node at index `place` with an empty node that has a new id. Returns the request body that adds it
+    /// to the cluster.
     pub(super) async fn renew(&self, place: usize) -> Fallible<Value> {
         let node = &self.all[place];
         node.stop(Signal::SIGKILL).await?;
         fs::remove_dir_all(&node.data)?;
-        // The last digit stays, so that people know it again.
+        // Keep the id's last digit, so that readers can tell which node was replaced.
         let id = node.id.get() + 10;
         node.id.set(id);
         let listens = format!("{}:17170", self.network.host(place));
@@ -192,7 +195,7 @@ impl Nodes {
         Ok(json!({"node": id, "peer": peer, "api": node.url}))
     }
 
-    /// Notes which nodes have stopped by themselves.
+    /// Records in the history which nodes have exited on their own.
     pub(super) fn reap(&self, history: &History) {
         for (place, node) in self.all.iter().enumerate() {
             if let Some(status) = node.process.try_wait() {
@@ -216,7 +219,7 @@ impl Nodes {
             if let Some(next) = self.all.get(place + 1) {
                 command.arg("--peer").arg(&next.data);
             }
-            // Only `serve` can play the next version.
+            // Skip verification in upgrade runs, because only `serve` can imitate the next release.
             let problem = match node.version.get() {
                 None => execute(&mut command).await.err().map(|e| e.to_string()),
                 Some(_) => None,

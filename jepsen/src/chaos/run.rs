@@ -1,7 +1,6 @@
-//! One run: start, faults, healing, draining, final reads, clean-up, verdict.
+//! Drives one chaos run through its phases: startup, faults, healing, draining, final reads, cleanup and checking.
 //!
-//! Callers: the `chaos` binary.
-//! Invariant: the clean-up is tried whatever happened before, and only a run that got through it has the note `end`.
+//! Invariant: cleanup is always attempted, and the history gets its `end` record only afterwards.
 
 use std::cell::Cell;
 use std::fs;
@@ -24,10 +23,10 @@ use super::workloads::{Stage, Workload};
 use super::{Fallible, Fields, edn, execute, insist, report, require, rest, soak};
 use crate::cluster::{TOKEN, binary};
 
-/// Seconds, or a number with `s`, `m` or `h`.
+/// Parses a duration into seconds. The text is a number with an optional suffix `s`, `m` or `h`.
 ///
 /// # Errors
-/// What is wanted instead.
+/// Returns a message with the expected format.
 pub fn seconds(text: &str) -> Result<i64, &'static str> {
     let mut units = [("h", 3600), ("m", 60), ("s", 1), ("", 1)].into_iter();
     let found = units.find_map(|(unit, size)| {
@@ -92,7 +91,7 @@ impl Options {
         Workload::each().into_iter().filter(is_wanted).collect()
     }
 
-    /// Those without which a workload would be vacuous.
+    /// The faults that the selected workloads need in order to test anything.
     fn implied(&self) -> Vec<Nemesis> {
         self.workloads()
             .iter()
@@ -147,9 +146,9 @@ impl Options {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Faults,
-    /// Clients go on until each workload has seen what it is there for.
+    /// Faults have stopped. Clients continue until each workload has seen its required events.
     Healing,
-    /// Only workers go on, and behave.
+    /// Only the workers continue, and they no longer misbehave.
     Draining,
     Over,
 }
@@ -158,11 +157,11 @@ pub(super) struct Run {
     pub(super) options: Options,
     pub(super) history: History,
     pub(super) servers: Servers,
-    /// `None` with `--servers`.
+    /// The nodes that this run started, or `None` if `--servers` names an existing cluster.
     pub(super) nodes: Option<Nodes>,
-    /// The place of the node that was last seen in office.
+    /// The index of the node that was last seen as leader.
     pub(super) leader: Cell<usize>,
-    /// While workers are to misbehave: how often they have.
+    /// Number of leases that workers have mishandled during the current `workers` fault, or `None` outside that fault.
     pub(super) mischief: Cell<Option<u32>>,
     /// The wall clock at time 0 of the history.
     pub(super) epoch_ms: i64,
@@ -233,7 +232,7 @@ impl Run {
         Ok(())
     }
 
-    /// Notes once a second what a node says of itself.
+    /// Records a node's view of the cluster status once a second.
     async fn observe(&self, place: usize) {
         let request = Request::get("/v1/cluster?consistency=stale");
         while !self.is_over() {
@@ -373,10 +372,10 @@ async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nod
     Ok((servers, None))
 }
 
-/// Answers the verdict, and the text that explains it.
+/// Performs one chaos run. Returns the verdict and the text report.
 ///
 /// # Errors
-/// When the run cannot begin, or its files cannot be written.
+/// Fails if the run cannot start, or its files cannot be written.
 pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
     let dir = options.out.clone().unwrap_or_else(fresh_dir);
     fs::create_dir_all(&dir)?;
@@ -389,7 +388,8 @@ pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
         .nemeses()
         .iter()
         .any(|n| matches!(n, Nemesis::ClockJump | Nemesis::ClockDrift));
-    // How far the cluster's time may be from the harness's: `max_clock_leap` and `max_clock_skew`, or only the latter.
+    // The cluster's time may differ from the harness's by `max_clock_skew`, plus `max_clock_leap` if clocks may be
+    // wrong.
     let skew_ms = 500
         + if nodes.is_none() {
             60_000

@@ -1,7 +1,6 @@
-//! Many runs side by side, each a process of its own: the six of CI, or a soak with a ledger.
+//! Runs many chaos runs in parallel, each in its own process: either the six CI runs, or a long soak test.
 //!
-//! Callers: the `chaos` binary.
-//! Invariant: every run that a soak starts gets a line in the ledger, whatever its verdict.
+//! Invariant: every soak run gets a line in the results file (`--ledger`), whatever its verdict.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +20,8 @@ use super::run::{fresh_dir, names, seconds};
 use super::workloads::Workload;
 use super::{Fallible, Fields, require};
 
-/// Every workload but `plans` and `moves`, which need more processor than six runs leave, and every nemesis but the user's command.
+/// The arguments of the CI runs. They cover every fault except `command`, and every workload except `plans` and
+/// `moves`, which need more CPU than six parallel runs leave.
 const CI: [&str; 6] = [
     "--workload register,set,audit --nemesis partition,one-way,bridge,ring,pause,kill --nodes 5",
     "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss",
@@ -31,7 +31,7 @@ const CI: [&str; 6] = [
     "--workload misfire --nemesis outage",
 ];
 
-/// The numbers of a summary, with their words.
+/// The numeric fields of a run's summary, each with its display label.
 pub(super) const COUNTS: [(&str, &str); 8] = [
     ("seconds", "seconds of chaos"),
     ("installed", "faults"),
@@ -134,8 +134,10 @@ fn totals(summaries: &[Value]) -> (Verdict, String) {
     (worst.unwrap_or(Verdict::Unknown), text)
 }
 
+/// Summarises the runs recorded in a soak results file.
+///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the file cannot be read.
 pub fn ledger(path: &Path) -> Fallible<(Verdict, String)> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(totals(
@@ -146,7 +148,7 @@ pub fn ledger(path: &Path) -> Fallible<(Verdict, String)> {
     ))
 }
 
-/// Answers its summary.
+/// Performs one chaos run in a child process, and returns its summary.
 #[allow(clippy::print_stderr, reason = "progress for whoever watches")]
 async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
     let mut command = Command::new(std::env::current_exe()?);
@@ -174,8 +176,10 @@ async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
     Ok(summary)
 }
 
+/// Performs the six CI runs in parallel.
+///
 /// # Errors
-/// When a run cannot be started.
+/// Fails if a run cannot be started.
 pub async fn ci() -> Fallible<(Verdict, String)> {
     let dir = fresh_dir();
     let runs = CI
@@ -185,12 +189,13 @@ pub async fn ci() -> Fallible<(Verdict, String)> {
     Ok(totals(&futures::future::try_join_all(runs).await?))
 }
 
-/// Few nemeses at a time meet each other more often than all would. The first workload goes round.
+/// Generates the arguments of a soak run. It picks only a few kinds of fault, so that each pair overlaps more often.
+/// The first workload rotates with the seed.
 fn drawn(seed: u64, mut others: Vec<Workload>) -> String {
     let mut dice = Dice::new(seed, "soak");
     let mut workloads = vec![others.remove(usize::try_from(seed).unwrap_or(0) % others.len())];
     others.retain(|workload| workload.nemesis().is_none());
-    // Only alone do its clocks leap.
+    // `misfire` must run alone, because outages move the clocks forward only then.
     if workloads[0] != Workload::Misfire {
         workloads.extend(dice.shuffled(others).iter().take(2));
     }
@@ -208,8 +213,10 @@ fn drawn(seed: u64, mut others: Vec<Workload>) -> String {
     )
 }
 
+/// Performs a soak test, and appends each run's summary to the results file.
+///
 /// # Errors
-/// When a run cannot be started, or the ledger not be written.
+/// Fails if a run cannot be started, or the file cannot be written.
 pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
     let mut workloads = Workload::each();
     workloads.retain(|workload| !options.without.contains(workload));

@@ -1,4 +1,4 @@
-//! A batch of 100,000 executions. Leaders are killed while it is filled, while it runs, and as it ends.
+//! Tests a batch of 100,000 executions. Leaders are killed while it is filled, while it runs, and as it ends.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::{BATCHES, claim, get, kill_leader, list, post, post_once, report, text};
 
-/// Members in one request. The first of them adds one more member from inside its job.
+/// Number of members that result from one request. This includes one member that the first job adds while it runs.
 const REQUEST_ITEMS: u64 = 500;
-/// The time that a part of the batch may take on a loaded machine.
+/// Timeout for each stage of the batch, allowing for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(300);
 
 /// `BATCH_SIZE` selects a smaller batch, for an unoptimised binary.

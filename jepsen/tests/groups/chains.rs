@@ -1,4 +1,5 @@
-//! A diamond of four daily schedules over a month. The leader is killed while the diamond is half done.
+//! Tests four chained daily schedules with diamond-shaped dependencies over a month. The leader is killed in the middle
+//! of the chain.
 //!
 //! The manual clock exists only on a single node. On three nodes, a preloaded library sets the wall clocks instead.
 
@@ -17,7 +18,7 @@ use super::{claim, list, post, post_once, report, send, text};
 
 const DAYS: u64 = 31;
 const DAY_SECONDS: u64 = 86_400;
-/// The days on which `left` fails.
+/// The days on which the schedule `left` fails.
 const FAILS: [u64; 4] = [3, 9, 14, 22];
 /// The days on which the failed run is replayed afterwards.
 const REPLAYED: [u64; 2] = [3, 14];
@@ -30,7 +31,7 @@ fn parents(schedule: &str) -> &'static [&'static str] {
     }
 }
 
-/// The only worker of the diamond.
+/// The only worker for the four chained schedules. It records each run's result.
 struct Diamond {
     api: Api,
     start: Timestamp,
@@ -41,12 +42,12 @@ struct Diamond {
 }
 
 impl Diamond {
-    /// Creates the schedules. The first nominal time is a day from now, less the seconds of this minute.
+    /// Creates the schedules. The first run is due a day from now, rounded down to the minute.
     async fn create(api: Api) -> Self {
-        // By default, the ledger forgets a success after three days.
+        // By default, the occurrence history keeps a success for only three days.
         let queue = json!({"retention": {"succeeded": "90d"}});
         send(&api, Method::PUT, "/v1/queues/default", Some(&queue), &[]).await;
-        // The response shows the cluster's time, from which the real rule is made.
+        // Create a placeholder schedule to learn the cluster's time, from which the real rule is derived.
         let now = put_schedule(&api, "top", &json!({"rule": {"every": "1d"}})).await;
         let now = now.expect("a schedule")["status"]["created_at"].clone();
         let start: Timestamp = text(&now).parse().expect("a time");
@@ -212,7 +213,7 @@ async fn a_diamond_runs_once_a_day_for_a_month_while_leaders_are_killed() {
     (0..3).for_each(|node| restart(&mut cluster, node));
     cluster.ready(WIDE).await.expect("a leader");
     let mut diamond = Diamond::create(cluster.api().expect("a client")).await;
-    // Several days at a time, so that several runs of the diamond are under way when the leader dies.
+    // Advance several days at a time, so that several runs of the chain are in progress when the leader dies.
     for day in (1..=DAYS).step_by(5) {
         ahead.set_len(day * DAY_SECONDS).expect("a later time");
         let schedule = if day % 2 == 0 { "top" } else { "right" };

@@ -1,4 +1,5 @@
-//! Twenty `punctual worker` processes, each with its own host. One is dead, one restarts, and one joins late.
+//! Tests runs on every host with twenty `punctual worker` processes, one per host. One is dead, one restarts, and one
+//! joins late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Stdio};
@@ -23,7 +24,7 @@ fn host(number: usize) -> String {
 struct Worker(Child);
 
 impl Worker {
-    /// Its job appends the execution's id to a file that is named after the host.
+    /// Starts a worker whose jobs append their execution id to a file named after the host.
     fn start(cluster: &Cluster, number: usize) -> Self {
         let urls: Vec<_> = (0..cluster.size()).map(|node| cluster.url(node)).collect();
         let child = command()
@@ -95,7 +96,7 @@ async fn check_run(api: &Api, run: &str, hosts: usize) -> Vec<(String, String)> 
 async fn every_known_host_runs_once_or_is_missed_while_leaders_are_killed() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster");
     let api = cluster.api().expect("a client");
-    // The live hosts need time for an election on a loaded machine. The dead host makes the test wait that long.
+    // The start timeout must outlast an election on a busy machine. The dead host makes the test wait for all of it.
     let each = json!({
         "rule": {"every": "365d"}, "queue": "hosts", "each": "host", "requires": {"role": "web"},
         "max_parallel": 8, "timeouts": {"start": "25s"}, "overlap": {"policy": "allow"},
@@ -107,7 +108,7 @@ async fn every_known_host_runs_once_or_is_missed_while_leaders_are_killed() {
     let mut workers: BTreeMap<_, _> = (0..LATE).map(|n| (n, Worker::start(&cluster, n))).collect();
     wait_for_items(&api, "/v1/tenants/default/hosts?page_size=100", LATE).await;
 
-    // The next leader never hears from these two before the run starts.
+    // Kill two workers, so that the next leader does not hear from them before the run starts.
     workers.retain(|number, _| ![DEAD, RESTARTS].contains(number));
     kill_leader(&mut cluster).await;
     let first = start_run(&api, LATE).await;

@@ -1,4 +1,4 @@
-//! A host's `cron.d`, read by Debian's cron.
+//! Tests the crontab provider with a `cron.d` directory that Debian's cron reads.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +19,7 @@ pub(super) fn config(directory: &Path) -> String {
     )
 }
 
-/// A command that notes its minute in the file `name`.
+/// Returns a cron command that appends the current minute to the file `name`.
 fn noting(dir: &Path, name: &str) -> String {
     format!(
         "echo $(($(date +\\%s) / 60 * 60)) >> {}/{name}",

@@ -1,4 +1,5 @@
-//! One HTTP provider: seeded faults, crashed and late workers, short scans, policies and rollbacks in between.
+//! Tests an HTTP provider with injected faults, crashed or stalled workers, incomplete scans, policy changes and
+//! rollbacks.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
     let began = Instant::now();
     for version in 1..=5 {
         rig.apply(&jobs("web", count, version)).await;
-        // The next version comes while calls of this one are unresolved.
+        // Apply the next version while some of this version's writes are still unresolved.
         until("most have it", true, async || {
             server
                 .jobs()
@@ -47,7 +48,7 @@ async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
     }
     rig.settled().await;
     let (took, writes) = (began.elapsed(), server.writes());
-    // For the slowest call to land.
+    // Wait for the slowest delayed write to take effect.
     sleep(unit * 20).await;
     assert_eq!(
         Vec::from_iter(server.jobs().values().map(|job| job["spec"]["v"].clone())),
@@ -155,7 +156,7 @@ async fn a_scan_that_is_not_whole_makes_nothing_missing() {
         })
         .await;
         assert_eq!(rig.provider().await["stale"], true);
-        // The jobs that a short list leaves out are read one by one, and found to be there.
+        // Jobs missing from an incomplete list are read individually, and found to exist.
         let is_short = said.ends_with("of 20");
         let state = if is_short { "in_sync" } else { "stale" };
         rig.shows("web9", "/sync", state).await;

@@ -1,4 +1,4 @@
-//! The starter policy, waves, bulk repairs and a team's token, through the command line.
+//! Tests the starter policy, rollouts in waves, bulk repairs and a team's token through the command line.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What the command line says about jobs that are missing, failed, quarantined or failing, at real providers.
+//! Tests how the command line reports missing, failed, quarantined or failing jobs at real providers.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,5 @@
-//! Several providers and tenants: caps under dying leaders, outages, a flood of drift.
+//! Tests isolation between providers and tenants: concurrency limits during leader crashes, provider outages, and mass
+//! drift.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ fn tenant(name: &str) -> Value {
 
 const LATENCY: Duration = Duration::from_millis(200);
 
-/// Of job `i`, whose provider is `i % 4`.
+/// The tenant, class, cluster or region (as selected by `of`) that job `i` belongs to. Its provider is `i % 4`.
 fn group(of: &str, i: usize) -> usize {
     match of {
         "tenant" => i / 4 % 3,
@@ -26,7 +27,7 @@ fn group(of: &str, i: usize) -> usize {
     }
 }
 
-/// Changes `count` jobs under `caps`, and kills up to `kills` leaders meanwhile.
+/// Changes `count` jobs while killing up to `kills` leaders, and checks that the concurrency limits `caps` hold.
 async fn change_under(
     rig: &mut Rig,
     servers: &[FaultServer],
@@ -112,7 +113,7 @@ async fn caps_hold_at_the_providers_while_leaders_are_killed() {
     let mut rig = Rig::start(&config, &manifests).await;
     let all = json!({"tenant": 3, "class": 2, "cluster": 2, "region": 3, "total": 4});
     change_under(&mut rig, &servers, all, size(24, 300), size(2, 30)).await;
-    // Each alone, because one that holds hides another that does not.
+    // Test each limit alone, because a working limit could hide a broken one.
     for of in ["tenant", "class", "cluster", "region", "total"] {
         change_under(&mut rig, &servers, json!({of: 1}), size(4, 12), size(0, 1)).await;
     }

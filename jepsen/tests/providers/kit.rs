@@ -1,4 +1,5 @@
-//! `punctual provider test`: the built-in providers and the Python example pass, and planted mistakes fail.
+//! Tests `punctual provider test`: the built-in providers and the Python example pass, and deliberately broken
+//! providers fail.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
@@ -18,7 +19,7 @@ const PYTHON: [(&str, &str); 2] = [
     ("PYTHONDONTWRITEBYTECODE", "1"),
 ];
 
-/// The case that fails, with what was found.
+/// Runs the conformance suite on `worker`. An error names the failing case and what it found.
 fn verdict(spec: &Value, worker: &[&str]) -> Result<(), String> {
     let out = command()
         .args([

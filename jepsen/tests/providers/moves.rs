@@ -1,4 +1,4 @@
-//! Moves between a provider and this scheduler, judged by what has really run on either side.
+//! Tests moving jobs between a provider and Punctual, by checking which runs really happened on each side.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::faults::start;
 use super::postgres::Postgres;
 use super::rig::{Process, Rig, SECOND, SHORT_LEASE, job, provider, until};
 
-/// The runs of the schedule `tick`, by their due times in seconds.
+/// Collects the runs of the schedule `tick` from Punctual and from the provider, as due times in Unix seconds.
 pub(super) struct Ledger<F> {
     period: i64,
     theirs: F,
@@ -33,7 +33,8 @@ impl<F: Fn() -> Vec<i64>> Ledger<F> {
         }
     }
 
-    /// Waits until the next due time has run on the side that is named; all before it must have run exactly once.
+    /// Waits for the next run, in Punctual if `is_here` and otherwise at the provider. Checks that each earlier due
+    /// time ran exactly once.
     pub(super) async fn goes_on(&self, rig: &Rig, is_here: bool) {
         let ours = || {
             Vec::from_iter(
@@ -68,8 +69,8 @@ impl<F: Fn() -> Vec<i64>> Ledger<F> {
         );
     }
 
-    /// Kills the worker in each step, and keeps it away over a due time while neither side is enabled. `trap` catches the
-    /// read with which every attempt begins.
+    /// Performs a move, killing the provider's worker in each step. While neither side is enabled, the worker stays
+    /// down past a due time. `trap` blocks the read that begins every attempt.
     async fn crash_through(
         &self,
         rig: &mut Rig,

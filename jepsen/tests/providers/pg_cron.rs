@@ -1,4 +1,5 @@
-//! A real PostgreSQL: lost COMMITs, a late transaction, drift, 300 schedules.
+//! Tests the pg_cron provider on a real PostgreSQL server, with lost COMMITs, a late transaction, drift and 300
+//! schedules.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -7,7 +8,7 @@ use super::postgres::Postgres;
 use super::rig::{Rig, SECOND, job, policy, provider, size, until, with, within};
 
 const YEARLY: &str = "0 0 1 1 *";
-/// Jobs that are as [`named`] describes them, and all jobs.
+/// A query that counts the jobs that match [`named`], and all jobs.
 const COUNTS: &str = "select count(*) filter (where active and command = format('select %L', jobname)), count(*) from cron.job";
 const BY_HAND: &str = "
     update cron.job set command = 'select 0' where jobname in ('edited', 'prod');
@@ -182,7 +183,7 @@ async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
     eprintln!(
         "300 planned in {planned:.2?}; in sync after {applied:.1?}; at most {most} writes in 10 s at 5 a second"
     );
-    // The rate counts beginnings; four may be under way when the ten seconds begin.
+    // The rate limits when writes start, and four may already be in progress when the ten-second window opens.
     assert!(most.parse::<u32>().unwrap() <= 51 + 4);
     let twice = "select count(*) from (select from cron.job_run_details where status = 'succeeded' group by jobid having count(*) > 1) x";
     until("each has run twice", "200", async || postgres.sql(twice)).await;

@@ -1,4 +1,4 @@
-//! A private PostgreSQL with pg_cron, behind a proxy that loses COMMITs and holds statements.
+//! Runs a private PostgreSQL server with pg_cron, behind a proxy that can lose COMMITs and block statements.
 
 use std::collections::VecDeque;
 use std::process::Command;
@@ -14,9 +14,9 @@ use super::rig::Process;
 
 #[derive(Clone, Copy)]
 struct Cut {
-    /// The COMMIT reaches the server. Its answer never reaches the client.
+    /// Whether the COMMIT reaches the server. The client gets no response either way.
     arrives: bool,
-    /// No connection is closed.
+    /// Whether the connection hangs instead of closing.
     hangs: bool,
 }
 
@@ -84,7 +84,7 @@ async fn relay(mut client: TcpStream, port: u16, plot: Arc<Mutex<Plot>>) -> std:
 }
 
 impl Postgres {
-    /// `None`: skipped.
+    /// Starts the server and its proxy. Returns `None` if this machine cannot run it, so the test is skipped.
     pub(super) async fn start() -> Option<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy_port = listener.local_addr().unwrap().port();
@@ -109,7 +109,7 @@ impl Postgres {
         })
     }
 
-    /// The worker's table for the provider `pg`; `more` goes into its connection string.
+    /// The worker's TOML configuration for the provider `pg`. `more` is appended to the connection string.
     pub(super) fn config(&self, more: &str) -> String {
         let connection = format!(
             "host=127.0.0.1 port={} dbname=postgres user=punctual {more}",
@@ -121,7 +121,7 @@ impl Postgres {
         )
     }
 
-    /// As the superuser, and not through the proxy.
+    /// Runs SQL as the superuser, bypassing the proxy.
     pub(super) fn sql(&self, statements: &str) -> String {
         let connection = format!(
             "host=127.0.0.1 port={} user=postgres",
@@ -139,7 +139,8 @@ impl Postgres {
         String::from_utf8_lossy(&out.stdout).trim().into()
     }
 
-    /// In turn: after it has arrived and before, with a closed connection and with silence.
+    /// Makes the next `count` COMMITs fail. They cycle through four cases: after or before reaching the server, with a
+    /// closed or a hung connection.
     pub(super) fn lose_commits(&self, count: usize) {
         self.plot
             .lock()
@@ -155,7 +156,7 @@ impl Postgres {
         self.plot.lock().unwrap().cuts.len()
     }
 
-    /// Holds the next statement with these words.
+    /// Blocks the next statement that contains `words`.
     pub(super) fn trap(&self, words: &'static str) -> oneshot::Receiver<Caught> {
         let (sender, caught) = oneshot::channel();
         self.plot.lock().unwrap().trap = Some((words, sender));

@@ -1,4 +1,4 @@
-//! A cluster with the worker of its providers, and what the stories ask of it.
+//! Provides the fixture for the provider tests: a cluster, a provider worker, and functions that drive them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
-/// For stories in which the worker dies. Others keep the default, which a loaded machine can renew.
+/// A short lease for tests that kill the worker. Other tests use the default, which even a busy machine renews in time.
 pub(super) const SHORT_LEASE: &str = "lease = '3s'";
 const PATIENCE: Duration = Duration::from_secs(900);
 
@@ -29,13 +29,14 @@ pub(super) fn size<T>(small: T, full: T) -> T {
     }
 }
 
-/// Fails if `took` is above `bound`, at full size: only that is meant for a quiet machine.
+/// Asserts that `took` is at most `bound`. This applies only with `FULL_SIZE`, which is meant for an otherwise idle
+/// machine.
 pub(super) fn within(what: &str, took: Duration, bound: Duration) {
     eprintln!("{what}: {took:.2?}, of {bound:.2?} at most");
     assert!(size(true, took <= bound), "{what}");
 }
 
-/// Polls until `look` gives `wanted`; answers how long that took.
+/// Polls until `look` returns `wanted`, and returns the elapsed time.
 pub(super) async fn until<T: PartialEq<W> + std::fmt::Debug, W: std::fmt::Debug>(
     what: &str,
     wanted: W,
@@ -84,7 +85,7 @@ pub(super) fn job(provider: &str, name: &str, spec: Value) -> Value {
     job
 }
 
-/// Named after their provider: `web0`, `web1`, …
+/// Returns `count` job manifests named after their provider, such as `web0` and `web1`.
 pub(super) fn jobs(provider: &str, count: usize, version: usize) -> Vec<Value> {
     (0..count)
         .map(|i| job(provider, &format!("{provider}{i}"), json!({"v": version})))
@@ -95,12 +96,12 @@ pub(super) fn policy(spec: Value) -> Value {
     json!({"kind": "Policy", "name": "rules", "spec": with(json!({"scope": {"kinds": ["Schedule"]}}), spec)})
 }
 
-/// A table of the worker's configuration.
+/// The worker's TOML configuration for an HTTP provider.
 pub(super) fn http(name: &str, server: &FaultServer) -> String {
     format!("[{name}]\ntype = 'http'\nurl = '{}'\n", server.url())
 }
 
-/// Gets its signal when it is dropped.
+/// A child process that is stopped with the given signal when dropped.
 pub(super) struct Process(pub Child, pub Signal);
 
 impl Process {
@@ -108,12 +109,13 @@ impl Process {
         kill(Pid::from_raw(self.0.id().try_into().unwrap()), signal).unwrap();
     }
 
-    /// Lets it finish what it holds.
+    /// Stops the worker with SIGTERM, so that it finishes its current work.
     pub(super) fn drain(mut self) {
         self.1 = Signal::SIGTERM;
     }
 
-    /// `scripts/dev-provider`; `None`: it has said why this machine cannot run it.
+    /// Starts a real provider with `scripts/dev-provider`. Returns `None` if the script reports that this machine
+    /// cannot run it.
     pub(super) async fn real(what: &str, dir: &Path, port: Option<u16>) -> Option<Self> {
         let child = Command::new("../scripts/dev-provider")
             .arg(what)
@@ -143,7 +145,7 @@ impl Drop for Process {
 }
 
 pub(super) struct Rig {
-    /// Dropping it is a crash.
+    /// The provider's worker. Dropping it simulates a crash.
     pub worker: Option<Process>,
     pub cluster: Cluster,
     pub api: Api,
@@ -257,7 +259,7 @@ impl Rig {
             .expect(path)
     }
 
-    /// Of every page; `path` has a query.
+    /// Returns the items from all pages of a list. `path` must have a query string.
     pub(super) async fn items(&self, path: &str) -> Vec<Value> {
         let (mut all, mut cursor) = (Vec::new(), String::new());
         loop {
@@ -305,7 +307,7 @@ impl Rig {
             .await
     }
 
-    /// Waits for a member of a resource's health.
+    /// Waits until the field at `pointer` in a resource's health report equals `wanted`.
     pub(super) async fn shows(&self, name: &str, pointer: &str, wanted: &str) -> Duration {
         until(&format!("{pointer} of {name}"), wanted, async || {
             self.health(name)
@@ -325,7 +327,7 @@ impl Rig {
         .await;
     }
 
-    /// A resource that is not in sync.
+    /// Describes a resource that is not in sync, or returns `None` if all are.
     pub(super) async fn straggler(&self, filter: &str) -> Option<String> {
         let page = self.get(&format!("/v1/drift?page_size=1{filter}")).await;
         (page["items"] != json!([]) || !page["next_cursor"].is_null()).then(|| page.to_string())
@@ -343,7 +345,7 @@ impl Rig {
         self.get("/v1/providers").await["items"][0].take()
     }
 
-    /// How many audit records of steps hold `words`, each read as `action name: reason`.
+    /// Counts the audit records of plan steps that contain `words` when formatted as `action name: reason`.
     pub(super) async fn evidence(&self, words: &str) -> usize {
         let line = |record: &Value| {
             let [action, id, reason] =
@@ -357,8 +359,8 @@ impl Rig {
             .count()
     }
 
-    /// Stops the worker at `trap` with one version of a job, and lets another write the next. Then the request of the
-    /// first goes on; the first itself is still stopped.
+    /// Suspends the worker at `trap` while it applies one version of a job, and lets a new worker write the next
+    /// version. Then releases the trapped request, and returns the old worker, still suspended.
     pub(super) async fn overtake(
         &mut self,
         trap: oneshot::Receiver<Caught>,

@@ -1,4 +1,4 @@
-//! The schedules of the mission benchmark: which tenant owns each one, and when it fires.
+//! Defines the schedules of the `mission` benchmark: which tenant owns each one, and when it fires.
 
 use std::fmt;
 
@@ -13,12 +13,13 @@ pub(super) const QUEUE: &str = "mission";
 pub(super) const HOT_TENANT: &str = "t0";
 pub(super) const STEADY_PER_SECOND: usize = 60;
 const TENANTS: usize = 1_000;
-/// The hot tenant owns one batch in this many.
+/// Every n-th batch of schedules belongs to the hot tenant, which causes the burst.
 const HOT_EVERY: usize = 10;
-/// All of the hot tenant's schedules at the benchmark's full size.
+/// Maximum burst size: the number of schedules that the hot tenant has at the benchmark's full size.
 const BURST_MAX: usize = 5_000_000;
 
-/// Most schedules are idle. Those that fire are spread evenly among them, so that their rows are not adjacent on disk.
+/// The benchmark's schedules. Most are idle. Those that fire are spread evenly among them, so that their rows are not
+/// adjacent on disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Population {
     pub(super) schedules: usize,
@@ -27,10 +28,11 @@ pub struct Population {
 }
 
 impl Population {
-    /// Of all `schedules`, `burst` belong to the hot tenant and fire together every so many `minutes`.
+    /// Describes `schedules` schedules, of which `burst` belong to the hot tenant and fire together every `minutes`
+    /// minutes.
     ///
     /// # Errors
-    /// When the numbers do not fit together.
+    /// Fails if the numbers are inconsistent.
     pub fn new(schedules: usize, burst: usize, minutes: usize) -> Result<Self, String> {
         if !60_usize.is_multiple_of(minutes) {
             return Err(format!("--minutes must divide 60, but is {minutes}"));
@@ -116,7 +118,7 @@ impl fmt::Display for Population {
     }
 }
 
-/// Chooses `count` evenly spaced places among `all`. Returns the number of `place` among them, if it is one.
+/// Selects `count` evenly spaced positions in `0..all`. If `place` is selected, returns its index within the selection.
 fn chosen(place: usize, count: usize, all: usize) -> Option<usize> {
     let number = place * count / all;
     ((place + 1) * count / all > number).then_some(number)

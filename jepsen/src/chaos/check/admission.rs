@@ -1,16 +1,17 @@
-//! Limits and fairness, counted again from the attempts that the cluster recorded.
+//! Checks concurrency limits, quotas and fairness by recounting the attempts that the cluster recorded.
 
 use serde_json::Value;
 
 use super::{Facts, Highest, Row};
 use crate::chaos::Fields;
 
-/// How much lateness a rate may make up for.
+/// Maximum delay after which a rate limit may catch up.
 const RATE_SLACK_MS: i64 = 100;
-/// Grants that may pass waiting work of a tenant that has no lease: some are under way when it comes. A flood is 20 or more.
+/// Maximum number of grants that may overtake the waiting job of a tenant with no lease. Some grants are already in
+/// progress when the job arrives. A flood has 20 or more jobs.
 const PASSED_MAX: usize = 8;
 
-/// Never more than `limit` of these spans at once.
+/// Checks that no more than `limit` of the time spans overlap.
 fn sweep<'a>(
     row: &mut Row,
     what: &str,
@@ -75,7 +76,8 @@ pub(super) fn quotas(facts: &Facts, row: &mut Row) {
     }
 }
 
-/// Counts grants, not time, so a slow machine changes nothing.
+/// Checks that one tenant's flood does not starve another. It counts grants, not time, so the machine's speed does not
+/// matter.
 pub(super) fn fairness(facts: &Facts, row: &mut Row) {
     let is_loud = |execution: &Value| execution["payload"] == "noise";
     let (loud, quiet): (Vec<_>, Vec<_>) = facts.attempts().partition(|(e, _)| is_loud(e));

@@ -1,4 +1,4 @@
-//! What was acknowledged is there, once, on every node; and nothing else is.
+//! Checks that every acknowledged write exists exactly once on every node, and that no unrequested data appears.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{Facts, Highest, Row, grouped, id};
 use crate::chaos::Fields;
 use crate::chaos::history::{Call, Outcome};
 
-/// An execution forgets attempts beyond so many.
+/// Maximum number of attempts that an execution's record keeps.
 const ATTEMPTS_KEPT: usize = 20;
 
 fn names(schedules: &[Value]) -> BTreeSet<&str> {
@@ -55,7 +55,7 @@ pub(super) fn kept(facts: &Facts, row: &mut Row) {
             "lost",
         );
     }
-    // A key has some twenty schedules.
+    // Each key has only about 20 schedules, so the nested loop is cheap.
     let added = grouped(facts.ok("add"), |add| add.value.int("key"));
     for list in facts.ok("list") {
         let listed = names(list.answer.list("items"));
@@ -148,7 +148,7 @@ pub(super) fn agreement(facts: &Facts, row: &mut Row) {
     }
 }
 
-/// Acknowledged calls that must have left a record, which has their reason.
+/// The acknowledged requests that must each have an audit record with the request's `reason`.
 fn audited<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a Call> {
     ["edit", "pause", "resume"].iter().flat_map(|f| facts.ok(f))
 }
@@ -308,7 +308,7 @@ pub(super) fn one_effect(facts: &Facts, row: &mut Row) {
         .held
         .list("audit")
         .iter()
-        // The server words the evidence of steps itself, and may repeat a call.
+        // Skip plan steps: the server generates their reasons, and may retry a step.
         .filter(|record| {
             record["reason"].is_string() && !record.text("action").starts_with("step.")
         });

@@ -1,4 +1,4 @@
-//! Leases and their fencing tokens.
+//! Checks that leases are exclusive and never expire early, and that stale fencing tokens are rejected.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,8 @@ pub(super) fn growing(facts: &Facts, row: &mut Row) {
             .is_sorted_by(|a, b| token(a) < token(b));
         row.of_record(grows, execution, "tokens do not grow");
     }
-    // A token is the log index of its grant. A repeated claim may get an older one.
+    // A fencing token is the log index of its grant. A retried claim may return an earlier grant, so retries are
+    // skipped.
     let written = facts
         .calls
         .iter()
@@ -155,7 +156,7 @@ pub(super) fn fenced(facts: &Facts, row: &mut Row) {
             );
         }
     }
-    // No promise: a stalled worker cannot be stopped, which is why there are tokens.
+    // Overlapping attempts are only measured. A stalled worker cannot be stopped, which is why fencing tokens exist.
     let mut overlaps = Vec::new();
     for mut runs in grouped(facts.ok("run").map(|run| &run.value), |run| id(run)).into_values() {
         runs.sort_by_key(|run| run.int("start"));

@@ -1,4 +1,4 @@
-//! The way of an execution from state to state.
+//! Checks executions' state transitions: final states, cancellation, retries, dead letters and dependencies.
 
 use std::collections::BTreeSet;
 
@@ -80,7 +80,7 @@ pub(super) fn retries(facts: &Facts, row: &mut Row) {
             if is_spent(earlier) {
                 let backoff =
                     (BACKOFF_MS << (earlier.int("attempt") - 1).clamp(0, 10)).min(BACKOFF_MAX_MS);
-                // Jitter takes off a fifth at most.
+                // Jitter shortens the backoff by up to 20%.
                 let has_waited =
                     later.int("leased_at") >= earlier.int("ended_at") + backoff * 4 / 5;
                 row.of_record(has_waited, execution, "retried before its backoff was over");

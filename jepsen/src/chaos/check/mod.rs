@@ -1,11 +1,10 @@
-//! Judges a history. Pure.
+//! Checks a chaos run's history for violations, without any I/O. The inputs are the responses to clients, each node's
+//! final state, and the records of the workers and the fenced resource.
 //!
-//! Evidence is what clients were told, what every node holds in the end, and the files of workers and the fenced resource.
-//! Callers: `run::judge`.
 //! Invariants:
-//! 1. A call with an unknown outcome may have had its effect at any time after it began, or never.
-//! 2. A check sorts, joins or sweeps: n log n. Only the search of K1 can take longer, and it has a budget.
-//! 3. Each check has three doctored histories in `cases.txt` that it must refuse.
+//! 1. A request with an unknown outcome may have taken effect at any time after it began, or never.
+//! 2. Checks take O(n log n) time. Only the linearizability search (K1) can take longer, and it has a budget.
+//! 3. For each check, `cases.txt` has three deliberately invalid histories that it must reject.
 
 mod admission;
 mod durability;
@@ -31,7 +30,7 @@ pub(super) const BACKOFF_MS: i64 = 200;
 pub(super) const BACKOFF_MAX_MS: i64 = 800;
 pub(super) const MISFIRE_THRESHOLD_MS: i64 = 3000;
 
-/// The worst is last.
+/// The verdict of a check or a run. Variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     #[default]
@@ -198,13 +197,13 @@ const OF_THE_RUN: &[Check] = &[
     ),
 ];
 
-/// What one check found.
+/// The result of one check, shown as a row of the report.
 #[derive(Debug, Default)]
 pub(super) struct Row {
     pub(super) id: &'static str,
     pub(super) claim: &'static str,
     pub(super) verdict: Verdict,
-    /// With none, the row is only a measurement.
+    /// Number of cases checked. If zero, the result only reports measurements.
     pub(super) cases: usize,
     pub(super) problems: Vec<String>,
     pub(super) figures: Vec<String>,
@@ -270,7 +269,7 @@ pub(super) fn grouped<K: Ord, T>(
     groups
 }
 
-/// The highest of some values before any moment.
+/// A running maximum over timestamped values, which returns the highest value seen before a given time.
 struct Highest(Vec<(i64, i64)>);
 
 impl Highest {
@@ -291,14 +290,14 @@ impl Highest {
     }
 }
 
-/// The calls of one workload, or of all, with those of the harness.
+/// The history of one workload, or of all, plus the harness's own records, indexed for the checks.
 pub(super) struct Facts<'a> {
     pub(super) calls: Vec<&'a Call>,
     pub(super) setting: &'a Value,
-    /// What the first node held in the end; null if the run did not get that far.
+    /// The first node's final state, or null if the run ended before reading it.
     held: &'a Value,
     executions: BTreeMap<&'a str, &'a Value>,
-    /// What the cluster's time had at least reached.
+    /// A lower bound on the cluster's log time at each point in the history.
     log_time: Highest,
     leaps: Highest,
 }
@@ -349,7 +348,7 @@ impl<'a> Facts<'a> {
             .filter(|call| call.process == "nemesis")
     }
 
-    /// How many terms were seen to have a leader, after the first.
+    /// Number of observed terms that had a leader, not counting the first.
     pub(super) fn elections(&self) -> usize {
         let leading = self
             .ok("view")
@@ -359,12 +358,12 @@ impl<'a> Facts<'a> {
             .saturating_sub(1)
     }
 
-    /// What a right clock showed at this time of the history.
+    /// Converts a history time to the correct wall-clock time, in Unix milliseconds.
     pub(super) fn wall_ms(&self, time: i64) -> i64 {
         self.setting.int("epoch_ms") + time / MS + self.leaps.before(time)
     }
 
-    /// The final record of the execution that `named` names, or null.
+    /// The final record of the execution whose id is in `named`, or null.
     fn execution(&self, named: &Value) -> &'a Value {
         self.executions
             .get(id(named))
@@ -379,14 +378,14 @@ impl<'a> Facts<'a> {
             .unwrap_or(&Value::Null)
     }
 
-    /// Whether a run completed its execution. A report that is repeated after a leap of days is no longer recognised, so there the
-    /// cluster's record decides.
+    /// Whether a worker's run completed its execution. After the clocks jump by days, the cluster no longer recognises
+    /// a retried report, so the attempt's stored outcome decides.
     pub(super) fn counts(&self, run: &Value) -> bool {
         let has_leapt = self.leaps.before(i64::MAX) > self.leaps.before(run.int("start"));
         run["accepted"] == true || (has_leapt && self.attempt(run)["outcome"] == "succeeded")
     }
 
-    /// Each with its execution.
+    /// Every recorded attempt, as (execution, attempt).
     fn attempts(&self) -> impl Iterator<Item = (&'a Value, &'a Value)> {
         self.executions
             .values()
@@ -408,7 +407,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// The rows of the checks that had something to look at.
+/// Runs all checks, and returns the results of those that had data to examine.
 pub(super) fn all(calls: &[Call]) -> Vec<Row> {
     let whole = [Facts::of(calls, None)];
     let workloads = whole[0].setting.text("workloads").split(',');
@@ -421,7 +420,8 @@ pub(super) fn all(calls: &[Call]) -> Vec<Row> {
                 claim,
                 ..Row::default()
             };
-            // Without a final read these would find everything lost. F1 or V1 says why there is none.
+            // Without the final state, these checks would report everything as lost. Check F1 or V1 reports why it is
+            // missing.
             let compares = "D1 D2 D4 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
             for facts in parts
                 .iter()

@@ -1,4 +1,5 @@
-//! Crons that move between providers, judged by the workers' files and the provider's own record alone.
+//! Checks that a cron job runs exactly once per due time while it moves between providers. It uses only the workers'
+//! and the provider's own records.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use super::{Facts, Row, grouped};
 use crate::chaos::Fields;
 use crate::chaos::history::Call;
 
-/// Who ran each due time of each cron. Those from its creation to the last look at it are there even if nobody did.
+/// Groups runs by cron job and due time. Every due time between the job's creation and its final read has an entry,
+/// even if nothing ran.
 pub(in crate::chaos) fn runs_of_moved<'a>(
     facts: &Facts<'a>,
 ) -> BTreeMap<(&'a str, i64), Vec<&'a Call>> {

@@ -1,6 +1,7 @@
-//! Due times and what became of them.
+//! Checks that each scheduled time either ran once or was skipped for a valid reason.
 //!
-//! The oracle shares no code with the product: the workloads' schedules are due at the multiples of their periods.
+//! The expected times are computed without the product's code: the workloads' schedules are due at multiples of their
+//! periods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,12 @@ fn nominal(of: &Value) -> i64 {
     of.int("nominal_at")
 }
 
-/// The last time that a record stands for.
+/// The last scheduled time that an occurrence record covers.
 fn last(record: &Value) -> i64 {
     nominal(record).max(record.int("to"))
 }
 
-/// Each schedule with its records, oldest first.
+/// Each schedule with its occurrence records, oldest first.
 fn ledgers<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Value, Vec<&'a Value>)> {
     facts.ok("schedule").map(|call| {
         let mut records: Vec<_> = facts.held["occurrences"]
@@ -30,7 +31,8 @@ fn ledgers<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Value, Vec<&'a Va
     })
 }
 
-/// The first time after its creation, or one that passed while it was being created.
+/// The schedule's first due time: the first after its creation, or an earlier one that passed while it was being
+/// created.
 fn first_time(schedule: &Value, records: &[&Value]) -> i64 {
     let period = schedule.int("period");
     let owed = schedule.int("since") + period;
@@ -64,7 +66,7 @@ pub(super) fn one_record(facts: &Facts, row: &mut Row) {
     }
 }
 
-/// From a pause to the resume that ended it, if any; oldest first.
+/// The schedule's pauses, oldest first. Each has its start time, and the audit record of the resume if there was one.
 fn pauses<'a>(facts: &Facts<'a>, schedule: &Value) -> Vec<(i64, Option<&'a Value>)> {
     let mut spans: Vec<(i64, Option<&Value>)> = Vec::new();
     for record in facts
@@ -125,7 +127,7 @@ pub(super) fn one_execution(facts: &Facts, row: &mut Row) {
     }
 }
 
-/// Each schedule with its due times that no record excuses.
+/// Each schedule with its *targets*: the due times that were not recorded as skipped, and so must run.
 pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>)> {
     let of_one = |(schedule, records): (&'a Value, Vec<&Value>)| {
         let skipped = records.iter().filter(|record| id(record).is_empty());
@@ -149,7 +151,8 @@ pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>
     ledgers(facts).map(of_one).collect()
 }
 
-/// A window opens at its target and stays open, since faults may delay a run for long. So the earliest free run is the best match.
+/// Matches runs to due times by time alone, without ids. Faults can delay a run indefinitely, so each due time is
+/// matched with the earliest unmatched run after it.
 pub(super) fn blind(facts: &Facts, row: &mut Row) {
     let (mut count, mut repeats) = (0, 0);
     for (schedule, targets) in targets(facts) {
@@ -193,7 +196,8 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
             .filter(|record| record["reason"] == "misfire")
         {
             let length = last(gap) - nominal(gap) + (keeps + 1) * period;
-            // `skip` judges each time by itself, and creates the next one in the same decision or later.
+            // The `skip` policy decides each time separately. The next execution is created in that decision or a later
+            // one.
             let next = records.iter().find(|it| nominal(it) == last(gap) + period);
             let created_at = next.and_then(|next| facts.execution(next)["created_at"].as_i64());
             let is_late = match keeps {
@@ -263,7 +267,7 @@ pub(super) fn paused(facts: &Facts, row: &mut Row) {
                     "created in a pause",
                 );
             }
-            // A time that passes while the resume is under way may run.
+            // An occurrence may run if it becomes due while the resume request is in flight.
             let asked = before(nominal(execution))
                 .and_then(|(_, resume)| resumes.get((*resume)?.text("reason")));
             if let Some(asked) = asked {

@@ -1,6 +1,8 @@
-//! Schedules as registers, judged twice: by the generations that the cluster names, and by values alone.
+//! Checks that schedules behave as linearizable registers. One check uses the generations that the cluster reports, and
+//! the other uses only the values.
 //!
-//! The second is the search of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with Lowe's memory of visited states.
+//! The second is the search by Wing and Gong ("Testing and Verifying Concurrent Objects", 1993), with Lowe's cache of
+//! visited states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +10,10 @@ use super::{Facts, Highest, Row, Verdict, grouped};
 use crate::chaos::Fields;
 use crate::chaos::history::{Call, Outcome};
 
-/// States that the search may visit for one register.
+/// Maximum number of states that the search visits for one register.
 const BUDGET: usize = 200_000;
 
-/// Values are unique and above 0, which stands for none.
+/// A read, write or compare-and-set on a register. Written values are unique and positive; 0 means no value.
 struct Step {
     start: i64,
     end: i64,
@@ -42,13 +44,14 @@ fn steps(calls: &[&Call]) -> Vec<Step> {
         leaves: call.value["new"].as_i64(),
     };
     let mut steps: Vec<_> = calls.iter().map(step).collect();
-    // An unknown write that nobody saw explains nothing, and each would double the search.
+    // Drop writes with an unknown outcome whose value was never read. They explain nothing, and each doubles the
+    // search.
     let seen: BTreeSet<_> = steps.iter().map(|step| step.finds).collect();
     steps.retain(|step| step.end < i64::MAX || seen.contains(&step.leaves));
     steps
 }
 
-/// With the end of the first call that no order reaches.
+/// Searches for a linearization. Returns the verdict, and the end time of the first operation that no order explains.
 fn search(steps: &[Step], budget: usize) -> (Verdict, i64) {
     let mut stack = vec![(vec![false; steps.len()], 0)];
     let (mut visited, mut furthest) = (BTreeSet::new(), 0);

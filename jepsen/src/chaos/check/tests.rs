@@ -1,10 +1,10 @@
-//! The checkers against the histories of `cases.txt`, which explains its own form.
+//! Tests the checkers on the example histories in `cases.txt`. That file documents its own format.
 
 use serde_json::json;
 
 use super::*;
 
-/// JSON without quotes.
+/// Parses JSON whose strings are not quoted.
 fn loose(text: &str) -> Value {
     let mut strict = String::new();
     let signs = ['{', '}', '[', ']', ',', ':'];

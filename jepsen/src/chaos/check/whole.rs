@@ -1,4 +1,4 @@
-//! The run as a whole: its nodes, its recovery, its speed, and whether it proves anything.
+//! Checks the run as a whole: node crashes, recovery, availability, lateness, and whether the run tested anything.
 
 use super::{Facts, Highest, Row, Verdict, grouped};
 use crate::chaos::history::{Call, MS, Outcome};
@@ -6,9 +6,9 @@ use crate::chaos::nemesis::name;
 use crate::chaos::workloads::Workload;
 use crate::chaos::{Fields, PATIENCE, quantile, signed};
 
-/// The promised time for a failover: so long after a fault nothing is measured.
+/// The promised failover time. Measurements ignore this period after each fault.
 const GRACE: i64 = 3000 * MS;
-/// The bounds of `--timing`.
+/// The limits that `--timing` enforces.
 const RECOVERY_MS: i64 = 10_000;
 const LATE_P99_MS: i64 = 250;
 const LATE_MAX_MS: i64 = 1000;
@@ -38,7 +38,7 @@ pub(super) fn upgrade(facts: &Facts, row: &mut Row) {
     }
 }
 
-/// Whether a span of time is clear of these faults and the grace after each.
+/// Returns a function that tests whether a time span overlaps none of `faults`, including their grace periods.
 fn clear_of<'a>(faults: impl Iterator<Item = &'a Call>) -> impl Fn(i64, i64) -> bool {
     let tried = faults.filter(|fault| fault.outcome != Outcome::Fail);
     let until = Highest::of(tried.map(|fault| (fault.start, fault.end + GRACE)));
@@ -47,7 +47,7 @@ fn clear_of<'a>(faults: impl Iterator<Item = &'a Call>) -> impl Fn(i64, i64) -> 
 
 pub(super) fn sound(facts: &Facts, row: &mut Row) {
     for exit in facts.ok("exit") {
-        // A node with a broken disk is to stop in good order: not by a signal, not by a panic.
+        // A node with a broken disk must exit cleanly, not by a signal or a panic (exit code 101).
         let is_orderly = exit.value["code"].as_i64().is_some_and(|code| code != 101);
         row.of_call(
             is_orderly && exit.value["excused"] == true,
@@ -79,7 +79,7 @@ pub(super) fn sound(facts: &Facts, row: &mut Row) {
 
 pub(super) fn recovery(facts: &Facts, row: &mut Row) {
     for note in facts.ok("recovery") {
-        // A cluster that gets no processor is not at fault.
+        // If the machine was short of CPU, a failed recovery is not the cluster's fault.
         let starved = facts
             .ok("starved")
             .filter(|late| note.end - late.end < signed(PATIENCE.as_nanos()));
@@ -146,7 +146,7 @@ pub(super) fn availability(facts: &Facts, row: &mut Row) {
 
 pub(super) fn lateness(facts: &Facts, row: &mut Row) {
     let (is_clear, mut late) = (clear_of(facts.faults()), Vec::new());
-    // Workers of `races` are kept busy on purpose.
+    // Exclude the `races` workload, whose workers are deliberately kept busy.
     for (claim, lease) in facts
         .grants()
         .filter(|(c, l)| l["cause"] == "due" && l["attempt"] == 1 && c.workload != "races")
@@ -179,7 +179,7 @@ pub(super) fn meaningful(facts: &Facts, row: &mut Row) {
     for trouble in facts.ok("trouble") {
         needs(false, trouble.value.text("problem"));
     }
-    // Without a nemesis, elections show that somebody else broke something.
+    // If the harness injected no faults, elections indicate that someone injected them by hand.
     let is_by_hand = facts.faults().next().is_none() && facts.elections() > 0;
     needs(
         is_by_hand || facts.faults().any(Call::is_ok),

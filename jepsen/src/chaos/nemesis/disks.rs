@@ -1,4 +1,4 @@
-//! Faults of a node's disk.
+//! Injects disk faults: full, failing or slow disks, power cuts and corrupted files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use super::{Effect, Strike};
 use crate::chaos::nodes::{Dial, Node};
 use crate::chaos::{Fallible, rest};
 
-/// Those that are not empty.
+/// Lists the non-empty files under `dir`, recursively.
 fn files_below(dir: &Path) -> Fallible<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -68,7 +68,7 @@ impl Strike<'_> {
 
     pub(super) async fn power_cut(&mut self) -> Fallible<Effect> {
         let victims = self.victims()?;
-        // The disks go first, so that an answer which does not wait for them has time to arrive.
+        // Stall syncs first, so that any response that wrongly does not wait for its sync has time to reach the client.
         victims
             .iter()
             .try_for_each(|node| node.turn(Dial::SyncMs, 3_600_000))?;
@@ -97,7 +97,7 @@ impl Strike<'_> {
                 .display()
                 .to_string()
         };
-        // Nothing reads these.
+        // Skip files whose contents the node never reads.
         files.retain(|path| {
             !["LOG", "LOCK", "OPTIONS"]
                 .iter()
@@ -127,7 +127,7 @@ impl Strike<'_> {
         } else {
             "stopped"
         };
-        // Damage may show much later, when another disk has had its turn.
+        // Replace the node now. Otherwise the damage might surface much later, when a second disk is also damaged.
         let replaced = self.replace().await?;
         Ok(Effect::Installed(format!(
             "{} {damage}, the node {fate}; {replaced}",

@@ -1,4 +1,4 @@
-//! What operators do through the API: change members, move the leader, take snapshots.
+//! Disrupts the cluster with operator actions: membership changes, leadership transfers and snapshots.
 
 use nix::sys::signal::Signal::SIGKILL;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::chaos::client::Request;
 use crate::chaos::{Fallible, Fields, insist, require, rest};
 
 impl Strike<'_> {
-    /// Repeats `request` until the victim votes (`Some(true)`) or is no member (`None`).
+    /// Repeats `request` until the target node is a voter (`wanted` is `Some(true)`) or is no longer a member (`None`).
     async fn change(&self, request: &Request, wanted: Option<bool>) -> Fallible {
         let (servers, id) = (&self.run.servers, self.victim()?.id.get());
         let mut others = self.order[1..].iter().copied().cycle();
@@ -44,7 +44,7 @@ impl Strike<'_> {
         let (node, servers) = (self.victim()?, &self.run.servers);
         let before = node.snapshots_received();
         node.stop(SIGKILL).await?;
-        // More than the log keeps.
+        // Write more data than the log retains, so that the stopped node needs a snapshot.
         for _ in 0..10 {
             let payload = format!("{:016x}", self.dice.draw()).repeat(15_000);
             let body =

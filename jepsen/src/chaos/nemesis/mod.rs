@@ -1,9 +1,10 @@
-//! The faults, and when each comes.
+//! Schedules and injects faults. Network faults and all other faults run in two concurrent sequences, so they can
+//! overlap.
 //!
-//! Two lanes run side by side, one for the network and one for everything else, so faults of the two overlap. Callers: `run`.
 //! Invariants:
-//! 1. The plan of a lane is a function of the seed. Only who leads is looked up when a fault begins.
-//! 2. A fault heals itself before it returns. The next one on a machine waits until all nodes serve, so one disk at most is damaged.
+//! 1. Each sequence's plan depends only on the seed. Only the current leader is looked up when a fault begins.
+//! 2. A fault is undone before its function returns. The next non-network fault waits until all nodes serve requests,
+//!    so at most one disk is damaged.
 
 mod disks;
 mod members;
@@ -91,7 +92,7 @@ impl Nemesis {
         (Self::Kill..=Self::Upgrade).contains(&self)
     }
 
-    /// Those that go with any workload.
+    /// The faults that can be combined with any workload.
     pub(super) fn ordinary() -> Vec<Self> {
         let special = [
             Self::All,
@@ -105,7 +106,7 @@ impl Nemesis {
     }
 }
 
-/// As on the command line.
+/// The value's name on the command line.
 pub(super) fn name(of: &impl ValueEnum) -> String {
     of.to_possible_value()
         .map(|v| v.get_name().to_owned())
@@ -114,9 +115,9 @@ pub(super) fn name(of: &impl ValueEnum) -> String {
 
 enum Effect {
     Installed(String),
-    /// It cannot be done here.
+    /// The fault cannot be injected in this environment.
     Skipped(&'static str),
-    /// It was tried, and nothing shows that it bit.
+    /// The fault was attempted, but there is no evidence that it took effect.
     Indeterminate(String),
 }
 
@@ -138,7 +139,7 @@ struct Planned {
     dice: Dice,
 }
 
-/// Round after round, each with every nemesis once.
+/// Plans an endless sequence of faults. Each round has every kind of fault once, in random order.
 fn plan(mut dice: Dice, nemeses: &[Nemesis]) -> impl Iterator<Item = Planned> {
     let mut round = Vec::new();
     std::iter::from_fn(move || {
@@ -154,12 +155,12 @@ fn plan(mut dice: Dice, nemeses: &[Nemesis]) -> impl Iterator<Item = Planned> {
     })
 }
 
-/// A fault under way.
+/// A fault that is being injected.
 struct Strike<'a> {
     run: &'a Run,
     dice: Dice,
     ms: i64,
-    /// All places, the victim first. Two times in three that is the leader.
+    /// All node indexes, with the target first. In two of three faults, the leader is chosen as the target.
     order: Vec<usize>,
 }
 
@@ -176,7 +177,7 @@ impl<'a> Strike<'a> {
         Ok(&self.nodes()?.all[self.order[0]])
     }
 
-    /// One node, a majority or all.
+    /// Picks the target nodes at random: one node, a majority, or all.
     fn victims(&mut self) -> Fallible<Vec<&'a Node>> {
         let (all, size) = (&self.nodes()?.all, self.order.len());
         let count = self.dice.pick(&[1, 1, size / 2 + 1, size]);
@@ -186,7 +187,7 @@ impl<'a> Strike<'a> {
             .collect())
     }
 
-    /// The first `count` nodes, for people.
+    /// The names of the first `count` nodes, for messages.
     fn named(&self, count: usize) -> String {
         let names: Vec<_> = self.order[..count]
             .iter()
@@ -195,7 +196,7 @@ impl<'a> Strike<'a> {
         names.join(" ")
     }
 
-    /// Turns a dial of the victim to each of `values` in turn, and back.
+    /// Cycles one fault setting of the target node through `values` for the fault's duration, and then resets it.
     async fn turn(&self, dial: Dial, values: &[i64], note: &str) -> Fallible<Effect> {
         let node = self.victim()?;
         let before = node.read(Dial::Hits)?;
@@ -281,7 +282,7 @@ async fn strike(run: &Run, planned: Planned) -> Fallible {
     landed.map(drop)
 }
 
-/// Strikes until the time is over and each of `owed` has had its turn.
+/// Injects faults one after another, until the time is up and each fault in `owed` has been tried.
 pub(super) async fn lane(run: &Run, is_network: bool, mut owed: Vec<Nemesis>) -> Fallible {
     let mut nemeses = run.options.nemeses();
     nemeses.retain(|nemesis| nemesis.is_network() == is_network);

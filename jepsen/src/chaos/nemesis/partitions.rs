@@ -1,11 +1,11 @@
-//! Faults of the network between nodes.
+//! Injects network faults between nodes: partitions, delays and packet loss.
 
 use super::{Effect, Nemesis, Strike};
 use crate::chaos::network::Way;
 use crate::chaos::{Fallible, rest};
 
 impl Strike<'_> {
-    /// The ways for which `is_hit` holds; it is asked about positions in `order`.
+    /// The one-way links selected by `is_hit`, whose arguments are positions in `order`.
     fn ways(&self, is_hit: impl Fn(usize, usize) -> bool) -> Vec<Way> {
         let size = self.order.len();
         let pairs = (0..size).flat_map(|a| (0..size).map(move |b| (a, b)));

@@ -1,4 +1,4 @@
-//! Faults of processes and their clocks. The lane starts again what is left dead here.
+//! Injects process and clock faults. Killed nodes are restarted afterwards by the fault loop.
 
 use futures::future::try_join_all;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
@@ -20,7 +20,7 @@ impl Strike<'_> {
 
     pub(super) async fn kill_at_due(&mut self) -> Fallible<Effect> {
         let aim = self.dice.between(-50, 45);
-        // Schedules are due at full seconds. A busy machine may oversleep one.
+        // Schedules are due on whole seconds. Retry, because a busy machine may wake up too late.
         for _ in 0..20 {
             rest((aim - self.run.wall_ms()).rem_euclid(1000)).await;
             let off = (self.run.wall_ms() + 500) % 1000 - 500;
@@ -48,7 +48,7 @@ impl Strike<'_> {
         Ok(Effect::Installed(self.named(victims.len())))
     }
 
-    /// What a CPU quota does, without rights and without load on the machine.
+    /// Imitates a tight CPU quota by repeatedly suspending the process. This needs no privileges and adds no load.
     pub(super) async fn starve(&self) -> Fallible<Effect> {
         for _ in 0..self.ms / 200 {
             self.victim()?.process.signal(SIGSTOP)?;
@@ -80,7 +80,7 @@ impl Strike<'_> {
             return Ok(Effect::Skipped("the node is down"));
         };
         node.is_excused.set(true);
-        // Only the soft limit: a hard one could not be raised again.
+        // Lower only the soft limit, because the hard limit could not be raised again.
         let lower =
             format!("prlimit -p {pid} --nofile --noheadings -o SOFT; prlimit -p {pid} --nofile=3:");
         let Ok(before) = shell(&lower).await else {
@@ -121,7 +121,8 @@ impl Strike<'_> {
         try_join_all(all.iter().map(|node| node.stop(SIGKILL))).await?;
         let (down, leapt) = (self.run.history.now(), all[0].read(Dial::LeapMs)?);
         rest(7000).await;
-        // Other workloads rely on keys and leases that a leap would end.
+        // Jump the clocks only if `misfire` runs alone. A jump would expire other workloads' idempotency keys and
+        // leases.
         let seconds = match (self.run.options.workloads() == [Workload::Misfire], leapt) {
             (false, _) => 0,
             (true, 0) => 1_000_000,

@@ -1,4 +1,5 @@
-//! An SVG plot over the time of a run, with the faults shaded and named. All plots of a report share the axis.
+//! Draws an SVG plot over the duration of a run, with the faults shaded and labelled. All plots in a report share the
+//! time axis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,24 +13,25 @@ use crate::chaos::{Fallible, Fields, signed};
 
 const LEFT: u32 = 130;
 const WIDTH: i64 = 1050;
-/// Two lines for the names of faults, one for each lane. A name without room tries the other.
+/// Height of the two lines of fault labels: one for network faults, and one for the rest. A label that does not fit may
+/// use the other line.
 const TOP: i64 = 30;
 const FONT: (&str, i32) = ("sans-serif", 13);
 pub(super) const ROW: i64 = 16;
 
-/// Pixels from the start of the run, and down from the top of the plot.
+/// A position in pixels: x from the start of the run, and y down from the top of the plot.
 type Point = (i64, i64);
 
 pub(super) struct Canvas {
     pub(super) span: i64,
     height: i64,
-    /// Grid lines, with their names.
+    /// The labels of the horizontal grid lines, by y position.
     levels: BTreeMap<i64, String>,
-    /// With their tooltips.
+    /// Each bar's corners, colour and tooltip.
     bars: Vec<([Point; 2], RGBAColor, String)>,
     labels: Vec<(Point, RGBAColor, String)>,
     curves: Vec<(Vec<Point>, RGBAColor)>,
-    /// Each is drawn once, which bounds the report of a long run.
+    /// Identical dots are drawn only once, which limits the size of a long run's report.
     dots: BTreeSet<(&'static str, i64, i64)>,
 }
 
@@ -83,12 +85,12 @@ impl Canvas {
             .push(((x, y), colour_of(colour), text.to_owned()));
     }
 
-    /// A line across, with its name on the left.
+    /// Adds a horizontal grid line, labelled on the left.
     pub(super) fn level(&mut self, y: i64, name: &str) {
         self.levels.insert(y, name.to_owned());
     }
 
-    /// Names the nth row; answers its top and height.
+    /// Labels row `n`, and returns its top position and height.
     pub(super) fn row(&mut self, n: usize, name: &str) -> (i64, i64) {
         self.level(signed(n) * ROW + ROW / 2, name);
         (signed(n) * ROW + 2, ROW - 4)
@@ -128,7 +130,7 @@ impl Canvas {
         format!("<h2>{title}{keys}</h2><div role=img aria-label='{title}'>{svg}</div>")
     }
 
-    /// The marks of the time axis, with their names.
+    /// The tick labels of the time axis, by x position.
     fn ticks(&self) -> BTreeMap<i64, String> {
         let seconds = self.span / MS / 1000;
         let step = [1, 5, 10, 30, 60, 300, 900]
@@ -141,7 +143,8 @@ impl Canvas {
             .collect()
     }
 
-    /// Returns the tooltips of the bars as SVG, because `plotters` has none.
+    /// Draws the plot into `svg`. Returns the bars' tooltips as extra SVG, because `plotters` does not support
+    /// tooltips.
     fn draw(&self, svg: &mut String) -> Fallible<String> {
         let size = (
             LEFT + u32::try_from(WIDTH)? + 20,

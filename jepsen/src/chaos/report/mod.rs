@@ -1,4 +1,4 @@
-//! The verdict for people: as text, and as one HTML file that needs nothing else. Pure. Callers: `run::judge`.
+//! Formats a run's results as text, and as a self-contained HTML page. It does no I/O.
 
 mod canvas;
 mod plots;
@@ -11,7 +11,7 @@ use super::check::{Facts, Row};
 use super::history::{Call, MS};
 use super::{Fields, soak};
 
-/// Problems shown of one check.
+/// Maximum number of problems shown per check.
 const SHOWN: usize = 5;
 
 fn escaped(text: &str) -> String {

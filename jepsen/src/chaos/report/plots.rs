@@ -1,4 +1,4 @@
-//! The plots of a report.
+//! Draws the plots of the HTML report, such as leadership, latency and request rate.
 
 use super::canvas::{Canvas, ROW};
 use super::escaped;
@@ -15,7 +15,7 @@ const BLACK: &str = "#1c2430";
 const OUTCOMES: [(&str, &str); 3] = [(BLUE, "ok"), (RED, "failed or refused"), (AMBER, "unknown")];
 const SECOND: i64 = 1000 * MS;
 
-/// Pixels on a logarithmic axis that has `decade` for each power of ten.
+/// Converts `value` to pixels on a logarithmic axis with `decade` pixels per power of ten.
 #[allow(clippy::cast_possible_truncation, reason = "some hundred pixels")]
 fn logarithmic(value: i64, decade: f64) -> i64 {
     ((value.max(1) as f64).log10() * decade).round() as i64
@@ -74,7 +74,7 @@ fn latency(facts: &Facts) -> String {
     ] {
         canvas.level(y(ms * MS), name);
     }
-    // A claim waits for work on purpose.
+    // Exclude successful claims, because they deliberately wait for work.
     let calls = || {
         facts
             .of_clients()
@@ -107,7 +107,7 @@ fn latency(facts: &Facts) -> String {
     )
 }
 
-/// Of those that succeeded, sorted.
+/// The sorted durations of the successful requests.
 fn durations(calls: &[&Call]) -> Vec<i64> {
     let mut all: Vec<_> = calls
         .iter()

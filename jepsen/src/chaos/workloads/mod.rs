@@ -1,9 +1,8 @@
-//! What clients do. Each workload has a tenant and a queue of its own, so several run side by side.
+//! Defines the client workloads of a chaos run. Each has its own tenant and queue, so several can run at once.
 //!
-//! Callers: `run`.
 //! Invariants:
-//! 1. What a client does in its nth turn is drawn from the seed alone. Answers only fill in revisions, cursors and ids.
-//! 2. Everything written has a value of its own, so that a checker can tell where it came from.
+//! 1. A client's n-th action depends only on the seed. Responses only supply revisions, cursors and ids.
+//! 2. Every write has a unique value, so that a checker can trace a value to its write.
 
 mod moves;
 mod stage;
@@ -58,7 +57,7 @@ pub enum Workload {
     Upgrade,
 }
 
-/// Something that must have happened, or the run has not tested what it is for.
+/// An event that must occur for the workload to be a meaningful test: its description, and a predicate that detects it.
 type Need = (&'static str, fn(&Call) -> bool);
 
 const RAN: Need = ("a completed run", |c| {
@@ -89,7 +88,8 @@ impl Workload {
         }
     }
 
-    /// Clients, the mean pause between two turns of one in milliseconds, and workers.
+    /// Returns the number of clients, the mean pause between a client's actions in milliseconds, and the number of
+    /// workers.
     const fn cast(self) -> (usize, i64, usize) {
         match self {
             Self::Register => (5, 500, 0),
@@ -169,7 +169,7 @@ impl Workload {
         }
     }
 
-    /// What it needs to have seen and has not.
+    /// Lists the workload's required events that do not occur in `calls`.
     pub(super) fn missing<'a>(self, calls: impl Iterator<Item = &'a Call>) -> Vec<&'static str> {
         let (mut needs, name) = (self.needs().to_vec(), name(&self));
         for call in calls.filter(|call| call.workload == name) {

@@ -1,6 +1,7 @@
-//! Crons that plans move back and forth between the cluster and an HTTP provider, which loses, repeats and delays writes.
+//! Implements the `moves` workload, whose plans move cron jobs back and forth between the cluster and an HTTP provider.
 //!
-//! Callers: `stage`. The provider is part of the harness and keeps its own record of runs; `punctual provider run` connects it.
+//! The provider is part of the harness. It loses, repeats and delays writes, and keeps its own record of runs.
+//! `punctual provider run` connects it to the cluster.
 
 use std::fs::{self, File};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::chaos::run::Phase;
 use crate::chaos::{Fallible, Fields, insist, require, rest};
 use crate::fault_server::{FaultServer, Faults};
 
-/// Periods in seconds. A move keeps 5 s behind a due time and a third of the period ahead, so they cannot be much shorter.
+/// Each cron job's name and period in seconds. Periods cannot be much shorter, because a move happens at least 5 s
+/// after a due time, and a third of the period before the next.
 const CRONS: [(&str, i64); 6] = [
     ("a", 10),
     ("b", 10),
@@ -58,10 +60,11 @@ impl Stage<'_> {
         )
         .await?;
         let url = self.provider.get_or_init(|| server).url();
-        // Each election starts a lease anew, so a longer one of a killed worker would outlast the faults.
+        // Use a short lease. Each election extends leases, so a killed worker's longer lease could outlast the fault
+        // phase.
         let config = format!("[{OUTSIDE}]\ntype = \"http\"\nurl = {url:?}\nlease = \"4s\"\n");
         fs::write(self.run.history.dir.join("provider.toml"), config)?;
-        // Deadline and `settle` cover the slowest write, as the contract demands.
+        // `send_deadline` plus `settle` must cover the slowest write, as the provider contract requires.
         let spec = json!({"type": "http", "scan_every": "10s", "send_deadline": "2s", "settle": "3s", "soak": "1s",
             "max_in_flight": 8, "breaker": {"probe_every": "1s", "ramp": "1s"}});
         let request = plan(
@@ -72,7 +75,7 @@ impl Stage<'_> {
         self.run.servers.surely(&apply(&planned)).await.map(drop)
     }
 
-    /// Keeps the provider's worker running. The nemesis `workers` kills it.
+    /// Keeps the provider's worker running, and restarts it when the `workers` fault kills it.
     async fn provide(&self) -> Fallible {
         let (run, dir) = (self.run, &self.run.history.dir);
         let log = File::create(dir.join("provider.log"))?;
@@ -128,7 +131,8 @@ impl Stage<'_> {
         }})
     }
 
-    /// Creates the nth cron, and moves it until the drain begins. It sees its last move through: one left in flight could begin after the last look.
+    /// Creates cron job `n`, and moves it back and forth until draining begins. It waits for the last move to finish,
+    /// which could otherwise take effect after the final read.
     async fn shuttle(&self, n: usize) {
         let (run, (id, period)) = (self.run, CRONS[n]);
         let (mut client, mut dice) = (
@@ -163,7 +167,8 @@ impl Stage<'_> {
         }
     }
 
-    /// Waits until every move has ended and all that was due until then has fired; notes what each side holds and ran.
+    /// Waits until all moves have ended and all due runs have fired. Then records where each job is, and what the
+    /// provider ran.
     pub(super) async fn finish_moves(&self) -> Fallible {
         let Some(provider) = self.provider.get() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A workload from beginning to end: its objects, its clients and workers, and what every node holds afterwards.
+//! Runs one workload: creates its objects, runs its clients and workers, and finally reads its data from every node.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -18,19 +18,20 @@ pub(in crate::chaos) struct Stage<'a> {
     pub(super) run: &'a Run,
     pub(in crate::chaos) workload: Workload,
     pub(super) name: String,
-    /// Also the name of its tenant.
+    /// The name of the workload's queue, and also of its tenant.
     pub(super) queue: String,
-    /// The path of its tenant.
+    /// The API path of the workload's tenant.
     pub(super) home: String,
-    /// Turns of all its clients so far. Keys move on with it, so that clients meet however long each was held up.
+    /// Total number of client actions so far. Keys are derived from it, so that clients contend on the same keys even
+    /// if some were delayed.
     pub(super) turns: Cell<i64>,
-    /// Where the change feed stood before anything was submitted.
+    /// The change feed's position before anything was submitted.
     feed_start: RefCell<String>,
-    /// The fenced resource: the highest token that it has seen of each execution.
+    /// Simulates an external resource protected by fencing: the highest token seen for each execution.
     pub(super) fence: RefCell<BTreeMap<String, i64>>,
-    /// Only `moves` has one.
+    /// The fake HTTP provider. Only the `moves` workload has one.
     pub(super) provider: OnceCell<FaultServer>,
-    /// Crons that have made their last move.
+    /// Number of cron jobs that have finished their last move.
     pub(super) settled: Cell<usize>,
 }
 
@@ -60,7 +61,8 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Those that fire: name, period in seconds, and how many times of a gap the misfire policy of that name runs.
+    /// The workload's firing schedules. Each has a name, a period in seconds, and the number of missed runs that its
+    /// misfire policy catches up.
     const fn schedules(&self) -> &'static [(&'static str, i64, Option<i64>)] {
         match self.workload {
             Workload::Targets | Workload::Failover | Workload::Upgrade => &[
@@ -93,7 +95,7 @@ impl<'a> Stage<'a> {
                 json!({"max_leased": 2, "rate": {"count": 4, "per": "1s"}}),
             ),
             Workload::Noisy => (json!({"open_executions_max": 40}), json!({})),
-            // Clocks leap by more than the default.
+            // Keep history for longer, because the clocks jump by more than the default retention.
             Workload::Misfire => (json!({}), json!({"retention": {"succeeded": "30d"}})),
             _ => (json!({}), json!({})),
         };
@@ -116,7 +118,7 @@ impl<'a> Stage<'a> {
             self.prepare_provider().await?;
         }
         if self.workload == Workload::Feed {
-            // It costs every tenant, so in another's cluster its owner decides.
+            // The change feed has a cost for every tenant, so enable it only in a cluster that this run started.
             if self.run.nodes.is_some() {
                 put("/v1/feed".to_owned(), json!({"retention": "1d"})).await?;
             }
@@ -154,7 +156,8 @@ impl<'a> Stage<'a> {
         let (clients, pause_ms, workers) = self.workload.cast();
         let clients = async {
             let all = join_all((0..clients).map(|n| Box::pin(self.take_turns(n, pause_ms))));
-            // Calls under way stay unknown, so nothing is acknowledged after the final reads.
+            // Abandon requests in flight, leaving their outcomes unknown, so that none is acknowledged after the final
+            // reads.
             tokio::select! { biased; () = self.run.end_of(Phase::Healing) => {}, _ = all => {} }
         };
         tokio::join!(
@@ -178,7 +181,7 @@ impl<'a> Stage<'a> {
         self.run.servers.any(&request).await
     }
 
-    /// Everything of this workload, as one node lists it.
+    /// Reads all of this workload's data from one node.
     async fn holdings(&self, node: usize, query: &str) -> Fallible<Value> {
         let list = async |path: String| -> Fallible<Vec<Value>> {
             let request = Request::list(format!("{path}page_size=200{query}"));
@@ -217,7 +220,8 @@ impl<'a> Stage<'a> {
         }))
     }
 
-    /// Fails while work is open, or when a call that was long under way changes something meanwhile.
+    /// Reads the final state from every node. Fails if executions are still open, or a delayed request changes the
+    /// state meanwhile.
     async fn final_reads(&self) -> Fallible<Vec<Value>> {
         let servers = &self.run.servers;
         self.run.settle().await?;
@@ -255,7 +259,8 @@ impl<'a> Stage<'a> {
         Ok(all)
     }
 
-    /// Has a fresh execution run, stops the schedules, waits until nothing is open, and reads every node.
+    /// Submits a probe execution, pauses the schedules, waits until all executions have ended, and records every node's
+    /// state.
     pub(in crate::chaos) async fn finish(&self) -> Fallible {
         let (servers, history) = (&self.run.servers, &self.run.history);
         self.finish_moves().await?;
@@ -289,7 +294,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Takes its schedules and its queue out of a cluster that stays.
+    /// Deletes the workload's schedules and queue from a cluster that outlives the run.
     pub(in crate::chaos) async fn remove(&self) -> Fallible {
         let (servers, path) = (&self.run.servers, format!("{}/schedules", self.home));
         for schedule in servers

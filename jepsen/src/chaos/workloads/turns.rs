@@ -1,4 +1,4 @@
-//! What a client of each workload does in one turn.
+//! Implements the actions that each workload's clients perform in a loop.
 
 use serde_json::{Value, json};
 
@@ -9,21 +9,21 @@ use crate::chaos::dice::Dice;
 use crate::chaos::history::Call;
 use crate::chaos::{Fields, rest, signed};
 
-/// Small, so that lists need cursors.
+/// The page size. It is small, so that lists need cursors.
 pub(super) const PAGE: usize = 4;
 
-/// More than one log entry takes, so that a leader can die in the middle of a plan.
+/// Number of manifests per plan. They need several log entries, so that a leader can crash in the middle of a plan.
 const MANIFESTS: i64 = 120;
 
 struct Turn<'a> {
     stage: &'a Stage<'a>,
     client: Client<'a>,
-    /// Which client of its workload.
+    /// The client's index within its workload.
     role: usize,
     dice: Dice,
-    /// No other turn of this workload has it.
+    /// Identifies the current action. It is unique within the workload.
     number: i64,
-    /// An earlier call that this one builds on.
+    /// An earlier request whose response the next action uses.
     known: Call,
 }
 
@@ -32,7 +32,7 @@ impl Stage<'_> {
         json!({"kind": "work", "queue": self.queue, "payload": payload, "retry": retry(1000)})
     }
 
-    /// Never ends.
+    /// Runs one client's actions in an endless loop.
     pub(super) async fn take_turns(&self, role: usize, pause_ms: i64) {
         let name = format!("{} client {role}", self.name);
         let mut dice = Dice::new(self.run.options.seed, &name);
@@ -73,7 +73,7 @@ impl Turn<'_> {
         format!("{}/{rest}", self.stage.home)
     }
 
-    /// A schedule that never fires and holds this turn's number.
+    /// A schedule that never fires, with the current action's number as its payload.
     fn dormant(&self) -> Value {
         json!({"rule": {"at": "2099-01-01T00:00:00Z"}, "queue": self.stage.queue, "kind": "work", "payload": self.number})
     }
@@ -82,7 +82,7 @@ impl Turn<'_> {
         let path = self.path(&format!("schedules/r{key}"));
         let (put, known) = (Request::put(&path, self.dormant()), &self.known.answer);
         let is_known = self.known.value["key"] == key;
-        // Two only read: writers are soon all stuck at a node that is cut off.
+        // Two clients only read, because writers soon all get stuck on a partitioned node.
         let (f, value, request) = match if self.role < 2 { 9 } else { self.dice.below(7) } {
             0 => ("write", json!({"key": key, "new": self.number}), put),
             1..=3 if is_known => {
@@ -173,7 +173,7 @@ impl Turn<'_> {
     }
 
     async fn storm(&mut self, key: i64) {
-        // Some keys are old, so that another leader has to remember them.
+        // Sometimes reuse an old idempotency key, to test that a new leader remembers it.
         let key = format!("key{}", (key - self.dice.pick(&[0, 0, 1, 8])).max(0));
         let payload = format!("{key}-{}", self.dice.pick(&["a", "a", "a", "b"]));
         let request = Request::post(self.path("executions"), self.stage.job(&payload));
@@ -250,7 +250,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Each plan writes its round, so a schedule's payload must equal its generation.
+    /// Applies a plan that writes `round` to every schedule's payload, so each payload must equal the schedule's
+    /// generation.
     async fn plan(&mut self, round: i64) {
         let (tenant, mut spec) = (&self.stage.queue, self.dormant());
         spec["payload"] = round.into();
@@ -272,7 +273,7 @@ impl Turn<'_> {
             format!("/v1/plans/{hash}:apply"),
             json!({"plan_hash": hash}),
         );
-        // Leaders die at full seconds.
+        // Apply just before a whole second, which is when the leader gets killed.
         rest((-self.dice.between(0, 50) - self.stage.run.wall_ms()).rem_euclid(1000)).await;
         while self
             .client

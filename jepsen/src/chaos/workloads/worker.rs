@@ -1,4 +1,5 @@
-//! Workers, good and bad, and the fenced resource that they write to. Both keep files that owe nothing to the cluster's records.
+//! Simulates correct and misbehaving workers, and the fenced resource that they write to. Both keep records that are
+//! independent of the cluster's.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,8 @@ use crate::chaos::{Fields, rest};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Habit {
     Good,
-    /// Stands still until another worker has its execution, and goes on as if nothing had happened.
+    /// The worker stalls until another worker has taken over its execution, and then continues as if it still held the
+    /// lease.
     Stalls,
     Vanishes,
     GivesBack,
@@ -48,7 +50,7 @@ impl Stage<'_> {
             );
             let max = if is_slow { 1 } else { 3 };
             let lease_ms = match self.workload {
-                // Long enough for the slowest machine.
+                // While draining, leases must be long enough for the slowest machine.
                 _ if self.run.phase() >= Phase::Draining => 20_000,
                 Workload::Lease => 1500,
                 _ => 4000,
@@ -71,7 +73,7 @@ impl Stage<'_> {
         }
     }
 
-    /// The resource refuses a token below one that it has seen.
+    /// Writes to the fenced resource, which rejects a token lower than the highest that it has seen.
     fn write_fenced(&self, lease: &Value) {
         let (id, token) = (lease.text("execution_id"), lease.int("fencing_token"));
         let mut fence = self.fence.borrow_mut();
@@ -109,7 +111,7 @@ impl Worker<'_> {
             run.mischief.set(Some(count + 1));
             return bad;
         }
-        // The first worker behaves, so that there is one to overtake the others.
+        // The first worker behaves correctly, so that it can take over from stalled workers.
         let is_unruly = self.stage.workload == Workload::Lease && !self.id.ends_with("-1");
         if is_unruly && is_tempted && run.phase() < Phase::Draining {
             bad
@@ -118,7 +120,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Answers whether the cluster accepted it.
+    /// Sends a report or renewal for `lease`. Returns whether the cluster accepted it.
     async fn report(&mut self, verb: &str, lease: &Value) -> bool {
         let mut item = json!({"execution_id": lease["execution_id"], "attempt": lease["attempt"], "fencing_token": lease["fencing_token"]});
         let value = item.clone();
