@@ -1,4 +1,5 @@
-//! The Rust library against three real nodes: batched submissions are neither lost nor doubled when the leader is killed.
+//! Tests the Rust client against three real nodes: batched submissions are neither lost nor duplicated when the leader
+//! is killed.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
@@ -24,7 +25,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        // These are the ports that the script uses. They lie below those that the system hands out.
+        // Check the ports that `scripts/dev-cluster` uses. They lie below the ephemeral range.
         let is_free = |base: &u16| {
             let offsets = [1, 2, 3, 101, 102, 103];
             offsets

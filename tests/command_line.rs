@@ -1,4 +1,4 @@
-//! The binary as a shell sees it: exit codes, streams, colours, broken pipes.
+//! Tests how the binary behaves in a shell: exit codes, output streams, colours and broken pipes.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! The console as a browser without scripts uses it: pages, forms and cookies of a real node.
+//! Tests a real node's console pages, forms and cookies, as a browser without JavaScript would use them.
 
 #![allow(
     clippy::expect_used,
@@ -17,7 +17,7 @@ mod teams;
 
 use crate::processes::{PATIENCE, Process, free_address, punctual};
 
-/// An answer: status, head and body.
+/// An HTTP response: status, headers and body.
 struct Page {
     status: u16,
     head: String,
@@ -31,7 +31,7 @@ impl Page {
         found.next()
     }
 
-    /// What a hidden input holds.
+    /// The value of the hidden form input `name`.
     fn hidden(&self, name: &str) -> String {
         let begin = format!("name=\"{name}\" value=\"");
         let rest = self
@@ -43,7 +43,7 @@ impl Page {
     }
 }
 
-/// A browser: it keeps one cookie, and says where its forms come from.
+/// A minimal browser, which keeps one cookie and sends an `Origin` header with forms.
 struct Browser {
     listen: String,
     cookie: String,
@@ -117,7 +117,7 @@ impl Browser {
     }
 }
 
-/// A node that answers, with a browser at it.
+/// Starts a node, waits until it is ready, and returns it with a browser for its console.
 fn started(data: &tempfile::TempDir, words: &[&str]) -> (Process, Browser) {
     let listen = free_address().to_string();
     let place = data.path().to_str().expect("a path");
@@ -208,7 +208,7 @@ fn a_schedule_is_tried_made_run_and_edited_with_forms() {
         page.body
     );
 
-    // A double click runs it once.
+    // Submitting the form twice triggers only one run.
     let form = "/do/triggerSchedule?tenant=default&schedule=billing.close";
     let key = browser.get(form).hidden("idempotency-key");
     let runs =
@@ -270,7 +270,7 @@ fn of_two_who_edit_the_second_sees_what_the_first_changed() {
     );
     assert_eq!(told.hidden("before:/priority"), "9");
     assert_eq!(edit(&told, "/queue", "billing").status, 303);
-    // Nothing is lost that only one of them touched.
+    // Neither editor's change is lost.
     let page = browser.get("/t/default/schedules/billing.close/versions");
     assert_eq!(page.body.matches(">Restore<").count(), 2, "{}", page.body);
 }
@@ -310,7 +310,7 @@ fn whoever_signs_in_sees_and_does_what_their_token_may() {
     assert_eq!(kept.header("location"), Some("/queues"));
     assert!(browser.get("/cluster").body.contains("Pause everything"));
 
-    // A page of somebody else can send the cookie along, but not say that it is ours.
+    // A cross-site request can carry the cookie, but cannot forge the `Origin` header.
     let pause = "/do/pauseCluster";
     let strange = browser
         .ask("POST", pause, "origin: http://127.0.0.1:1\r\n", "")

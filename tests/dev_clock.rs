@@ -1,4 +1,4 @@
-//! The clock of `serve --dev --clock manual`: what people see when they test a month of their jobs with it.
+//! Tests the manual clock (`serve --dev --clock manual`), with which users fast-forward through a month of jobs.
 
 #![allow(
     clippy::expect_used,
@@ -36,7 +36,7 @@ impl Node {
         Process(command.spawn().expect("the binary starts"))
     }
 
-    /// Serves, and is ready.
+    /// Starts the node, and waits until it is ready.
     fn start(&self) -> Process {
         let data = self.data.path().to_str().expect("a path");
         let place = ["--listen", &self.listen, "--data-dir", data];
@@ -57,7 +57,7 @@ impl Node {
         node
     }
 
-    /// The body of a success.
+    /// Sends a request, and returns the response body if it succeeded.
     fn ask(&self, method: &str, path: &str, body: &Value) -> Option<Value> {
         let body = if body.is_null() {
             String::new()
@@ -81,7 +81,7 @@ impl Node {
         self.ask(method, path, body).expect("a success")
     }
 
-    /// What the clock shows after it.
+    /// Advances the clock, and returns the new time.
     fn advance(&self, body: &Value) -> String {
         let now = self.good("POST", "/v1/dev/clock:advance", body);
         assert_eq!(now["left_ms"], 0);
@@ -115,7 +115,7 @@ fn a_month_of_a_daily_job_runs_in_seconds() {
         (&json!(30), &json!({}))
     );
 
-    // At once, it is an outage of that length.
+    // Advancing in a single jump acts like an outage of that length.
     node.advance(&json!({"by": "30d"}));
     let totals = &node.good("GET", DAILY, &Value::Null)["status"]["totals"];
     assert_eq!(totals["skipped"], json!({"misfire": 29}));
@@ -134,7 +134,7 @@ fn what_is_due_when_the_clock_stops_has_happened() {
         )
     };
     let state = |path: &str| node.good("GET", path, &Value::Null)["state"].clone();
-    // To the millisecond, wherever the clock stands.
+    // A job becomes ready at its exact millisecond, whatever the clock's current time.
     for by in ["3ms", "1234ms", "6ms", "1h"] {
         let path = submit(by);
         assert_eq!(state(&path), "waiting");
@@ -186,7 +186,7 @@ fn a_walk_passes_the_end_of_a_dead_workers_lease_and_its_retry() {
     assert_eq!(node.good("GET", &path, &Value::Null)["state"], "ready");
 }
 
-/// The log knows a later time than the state that is on disk.
+/// After the crash, the Raft log contains a later time than the flushed state.
 #[test]
 fn time_goes_on_where_it_stood_when_the_node_was_killed() {
     let node = Node::prepare();
@@ -197,7 +197,7 @@ fn time_goes_on_where_it_stood_when_the_node_was_killed() {
     };
     let before = node.advance(&json!({"by": "5h"}));
     assert_eq!(submit(), before);
-    // Nothing becomes due by this, and nobody writes after it.
+    // This advance makes nothing due, and no other write follows it.
     let before = node.advance(&json!({"by": "2s"}));
     drop(server);
     let _server = node.start();
@@ -209,7 +209,7 @@ fn time_goes_on_where_it_stood_when_the_node_was_killed() {
     assert_eq!((hour(&after), after.get(13..)), (next, before.get(13..)));
 }
 
-/// At first the machine's time is ahead of the clock; later the state on disk is behind it.
+/// Covers two cases: first the machine's time is ahead of the manual clock, and later the flushed state is behind it.
 #[test]
 fn a_kill_moves_the_clock_neither_to_the_machines_time_nor_by_what_is_replayed() {
     let node = Node::prepare();

@@ -1,4 +1,4 @@
-//! The README and the manual: their links lead somewhere, and their commands work.
+//! Tests that the links and commands in the README and the manual work.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 

@@ -1,5 +1,4 @@
-//! "Call a URL every minute", as somebody does it who has just started: one node, one command, no worker. And as it is in a
-//! cluster that asks for tokens.
+//! Tests HTTP jobs, both on a development node without a separate worker, and in a cluster that requires tokens.
 
 #![allow(
     clippy::expect_used,
@@ -15,14 +14,14 @@ use std::time::{Duration, Instant};
 
 use crate::processes::{PATIENCE, Process, free_address, punctual};
 
-/// A node in development that listens at `listen`.
+/// Starts a development node that listens at `listen`.
 fn serve(listen: &str, data: &tempfile::TempDir) -> Process {
     let place = data.path().to_str().expect("a path");
     let serve = ["serve", "--dev", "--listen", listen, "--data-dir", place];
     Process(punctual(&serve).spawn().expect("the binary starts"))
 }
 
-/// Takes one request and thanks for it. Its head, and its body.
+/// Reads one request and responds with 200. Returns the request's header lines and body.
 fn called(stream: &TcpStream) -> Option<(Vec<String>, String)> {
     let request = read_request(stream)?;
     let thanks = b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nthanks";
@@ -30,7 +29,7 @@ fn called(stream: &TcpStream) -> Option<(Vec<String>, String)> {
     Some(request)
 }
 
-/// The head and the body of one request.
+/// Reads one request, and returns its header lines and body.
 fn read_request(stream: &TcpStream) -> Option<(Vec<String>, String)> {
     let mut reader = BufReader::new(stream);
     let mut head = Vec::new();
@@ -52,14 +51,14 @@ fn read_request(stream: &TcpStream) -> Option<(Vec<String>, String)> {
     Some((head, String::from_utf8(body).expect("text")))
 }
 
-/// Takes one connection, with one request.
+/// Accepts one connection and serves one request. Returns the request line and the body.
 fn called_once(target: &TcpListener) -> (String, String) {
     let (stream, _) = target.accept().expect("a call");
     let (mut head, body) = called(&stream).expect("a request");
     (head.swap_remove(0), body)
 }
 
-/// Submits a call and waits until it has succeeded.
+/// Submits an HTTP job, and waits until it has succeeded.
 fn submit(server: &str, words: &[&str]) {
     let submit = ["execution", "submit", "--timeout", "60s", "--wait=60s"];
     let mut submit = punctual(&[&submit, words].concat());
@@ -173,7 +172,8 @@ fn a_list_shows_a_state_that_only_a_newer_server_knows() {
     );
 }
 
-/// Answers each call: the work is refused, notices are taken. Their bodies.
+/// Runs a server that rejects jobs' requests and accepts Slack notifications. Returns a receiver for the notifications'
+/// bodies.
 fn refusing(target: TcpListener) -> std::sync::mpsc::Receiver<String> {
     let (tell, told) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
@@ -187,7 +187,7 @@ fn refusing(target: TcpListener) -> std::sync::mpsc::Receiver<String> {
                 .write_all(answer.as_bytes())
                 .expect("an answer");
             if is_notice {
-                // Whoever listened has seen enough.
+                // The test may already have dropped the receiver.
                 let _heard = tell.send(body);
             }
         }
@@ -195,7 +195,7 @@ fn refusing(target: TcpListener) -> std::sync::mpsc::Receiver<String> {
     told
 }
 
-/// The line of the docs, with another address.
+/// Runs the example command from the notifications guide, with a local URL.
 #[test]
 fn slack_is_told_when_billing_fails() {
     let docs = std::fs::read_to_string("docs/guides/notifications.md").expect("the docs");
@@ -239,7 +239,7 @@ fn slack_is_told_when_billing_fails() {
     assert_eq!(event["text"], text);
 }
 
-/// Three nodes, of which one that does not lead makes the calls. `secret` is the first admin token.
+/// Starts three nodes, of which only the third runs HTTP jobs. `secret` is the first admin token.
 fn cluster(dir: &Path, secret: &str) -> (Vec<Process>, String) {
     std::fs::write(dir.join("admin-token"), secret).expect("a file");
     let places: Vec<_> = (1..=3)
@@ -249,7 +249,7 @@ fn cluster(dir: &Path, secret: &str) -> (Vec<Process>, String) {
         format!("[[peers]]\nid = {node}\npeer_addr = \"{peer}\"\napi_url = \"http://{api}\"\n")
     });
     let peers: String = peers.collect();
-    // Other tests may have had the same ports.
+    // Use a unique peer secret, because other tests' nodes may have used the same ports.
     let pid = std::process::id();
     let start = |(node, api, peer): &(u32, SocketAddr, SocketAddr)| {
         let text = format!(
@@ -293,7 +293,7 @@ fn a_node_that_does_not_lead_makes_calls_without_a_token() {
     assert_eq!(call.join().expect("a call").0, "GET /hook HTTP/1.1");
 }
 
-/// All are due at the same instant. Nothing is lost, and nothing is called twice.
+/// Submits 1,000 HTTP jobs that are due at the same instant. Each must send its request exactly once.
 #[test]
 fn a_thousand_calls_of_one_instant_are_made_once_each() {
     const CALLS: usize = 1_000;
@@ -309,7 +309,7 @@ fn a_thousand_calls_of_one_instant_are_made_once_each() {
                     let id = |line: &String| {
                         Some(line.strip_prefix("punctual-execution-id: ")?.to_owned())
                     };
-                    // Whoever listened has seen enough.
+                    // The test may already have dropped the receiver.
                     let _heard = tell.send(head.iter().find_map(id).expect("an id"));
                 }
             });
@@ -345,7 +345,7 @@ fn a_thousand_calls_of_one_instant_are_made_once_each() {
     );
 }
 
-/// The node may have just begun to listen: whoever repeats a request under its key is answered once.
+/// Submits a batch, retrying while the node starts. The idempotency key prevents duplicates.
 fn submit_batch(listen: &str, body: &str) {
     let head = format!(
         "POST /v1/tenants/default/executions:batch HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\

@@ -1,4 +1,4 @@
-//! A node with a certificate, and the command line that trusts it or does not.
+//! Tests the command line against an HTTPS node, with and without trusting the node's certificate.
 
 #![allow(
     clippy::expect_used,
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::processes::{PATIENCE, Process, free_address, punctual};
 
-/// Exit code and errors of `cluster status` with `words` before it.
+/// Runs `cluster status` with the extra flags `words`. Returns the exit code and stderr.
 fn status(dir: &Path, words: &[&str]) -> (Option<i32>, String) {
     let words = [words, &["--timeout", "1s", "cluster", "status"]].concat();
     let output = punctual(&words)

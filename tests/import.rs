@@ -1,4 +1,4 @@
-//! Imports into a real node, and their commands under a real worker.
+//! Tests importing other schedulers' jobs into a real node, and running them with a real worker.
 
 #![allow(
     clippy::expect_used,
@@ -21,7 +21,7 @@ struct Node {
 }
 
 impl Node {
-    /// Its clock stands still, so nothing fires or expires unasked.
+    /// Starts a node with a manual clock, so that nothing fires or expires by itself.
     fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let mut node = Self {

@@ -1,4 +1,4 @@
-//! A worker that is killed: what it had started ends with it, before anybody does the same work again.
+//! Tests that a killed worker's child processes end before the job's next attempt starts.
 
 #![cfg(target_os = "linux")]
 #![allow(
@@ -29,20 +29,20 @@ fn until<T>(what: &str, mut seen: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Submits what `file` holds, once the node takes it.
+/// Submits the execution described in `file`. Returns `None` if the submission fails.
 fn submit(url: &str, file: &str) -> Option<()> {
     let submit = ["execution", "submit", "--server", url, "--file", file];
     let status = punctual(&submit).stderr(Stdio::null()).status();
     status.expect("the binary starts").success().then_some(())
 }
 
-/// Processes of a group that have not ended; those that nobody has waited for yet do not count.
+/// Lists the running processes in a process group, excluding zombies.
 fn living(group: &str) -> Vec<String> {
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
     processes
         .filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok())
         .filter(|stat| {
-            // After the name in parentheses: state, parent, group.
+            // The fields after the parenthesised name are the state, the parent's id and the process group.
             let fields = stat.rsplit_once(')').map(|(_, rest)| rest);
             let fields: Vec<_> = fields.unwrap_or_default().split_whitespace().collect();
             fields.get(2) == Some(&group) && !matches!(fields.first(), Some(&"Z" | &"X"))
@@ -50,7 +50,7 @@ fn living(group: &str) -> Vec<String> {
         .collect()
 }
 
-/// The groups of the attempts so far: each command writes its own.
+/// Reads the process group ids that the attempts have written to `file`.
 fn groups(file: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     text.lines().map(str::to_owned).collect()
@@ -73,7 +73,7 @@ fn the_command_of_a_killed_worker_is_gone_before_the_next_attempt() {
     until("a node that takes work", || submit(&url, work));
 
     let file = dir.path().join("groups");
-    // The group has a pipeline, and a child that takes no notice of TERM.
+    // The job has a pipeline, and a child that ignores SIGTERM.
     let script = format!(
         "echo $$ >> {}; (trap '' TERM; sleep 1000) & sleep 1000 | cat",
         file.display()

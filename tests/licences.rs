@@ -1,6 +1,6 @@
-//! Every package that a build uses may be used: its licence is one of those in `deny.toml`.
+//! Checks that every dependency has a licence that `deny.toml` allows.
 //!
-//! `cargo deny` reads the texts too, where it is installed; this needs nothing but cargo.
+//! Unlike `cargo deny`, which also reads the licence texts, this test needs only Cargo.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// The list in `deny.toml`.
+/// The licences that `deny.toml` allows.
 fn allowed() -> BTreeSet<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("deny.toml");
     let text = std::fs::read_to_string(path).expect("deny.toml");
@@ -20,7 +20,7 @@ fn allowed() -> BTreeSet<String> {
     list.iter().map(name).collect()
 }
 
-/// Whether an SPDX expression can be met with licences of the list. A slash is the old way to write OR.
+/// Whether the `allowed` licences satisfy an SPDX expression. A slash is the old syntax for OR.
 fn is_met(expression: &str, allowed: &BTreeSet<String>) -> bool {
     let spaced = expression.replace('/', " OR ");
     let spaced = spaced.replace('(', " ( ").replace(')', " ) ");
@@ -51,7 +51,7 @@ fn one(words: &mut Vec<&str>, allowed: &BTreeSet<String>) -> bool {
             found & (words.pop() == Some(")"))
         }
         Some(name) => {
-            // An exception only adds to what a licence allows.
+            // Ignore a WITH exception, because it only adds permissions.
             if words.pop_if(|word| *word == "WITH").is_some() {
                 words.pop();
             }

@@ -1,4 +1,4 @@
-//! The integration tests of the binary. They are one program, so that they are linked once.
+//! Combines the binary's integration tests into one program, so that they are linked only once.
 
 mod client_failover;
 mod command_line;

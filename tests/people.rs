@@ -1,4 +1,4 @@
-//! What people do with the command line, against a real node.
+//! Tests everyday command-line workflows against a real node.
 
 #![allow(
     clippy::expect_used,
@@ -14,10 +14,10 @@ use std::process::Command;
 
 use crate::processes::{PATIENCE, Process, free_address, punctual};
 
-/// What every secret here begins with.
+/// The prefix of every secret in these tests, used to detect leaks.
 const PLANTED: &str = "5ec2e75ec2e7";
 
-/// A node that asks for tokens and logs all it can, with a secret in every place where one enters.
+/// A node with authentication, trace logging, and a recognisable value for every kind of secret.
 struct Node {
     _process: Process,
     dir: tempfile::TempDir,
@@ -54,7 +54,7 @@ impl Node {
         node
     }
 
-    /// Runs lines that must all succeed; everything that they said.
+    /// Runs shell commands that must all succeed, and returns their combined output.
     fn shell(&self, lines: &str) -> String {
         let place = Path::new(env!("CARGO_BIN_EXE_punctual"))
             .parent()
@@ -187,7 +187,7 @@ fn the_shell_completes_names_errors_name_flags_and_reads_can_be_watched() {
     );
 }
 
-/// A server that answers every request with its head, under the status that the path names.
+/// Starts a server that echoes each request's headers, with the status code given in the path. Returns its URL.
 fn echo() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("its address"));
@@ -239,7 +239,7 @@ fn no_secret_is_in_any_log_page_metric_or_error() {
     assert!(leaks.is_empty(), "{leaks:#?}");
 }
 
-/// Every command of the page, in a block or in a sentence, with names of what there is.
+/// Runs every command in the troubleshooting guide, including inline ones, on objects that exist.
 #[test]
 fn the_commands_for_when_things_go_wrong_work() {
     let node = Node::start();
@@ -287,7 +287,8 @@ fn the_commands_for_when_things_go_wrong_work() {
     }
 }
 
-/// Its command writes down what it was told. A job of the kind `split` adds another job to its batch.
+/// A script that starts a worker whose jobs record their environment variables. A job of the kind `split` adds another
+/// job to its batch.
 const WORKER: &str = r#"
 cat >job <<'END'
 echo "$PUNCTUAL_KIND on [$PUNCTUAL_HOST] after [$PUNCTUAL_PARENTS] of [$PUNCTUAL_ENDED_BATCH]" >>ran

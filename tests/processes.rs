@@ -1,4 +1,4 @@
-//! Real processes of the binary, for tests of what people see.
+//! Starts `punctual` processes for the integration tests.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use crate::port;
 
-/// Wide, because the machine may be loaded.
+/// The timeout for a test's waits. It is generous, because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Killed when dropped.
+/// A child process that is killed when dropped.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may be gone already.
+        // The process may already have exited.
         let _gone = self.0.kill();
         let _reaped = self.0.wait();
     }
 }
 
-/// The binary with these arguments, not started yet.
+/// Builds a command that runs `punctual` with these arguments.
 pub(crate) fn punctual(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_punctual"));
     command
@@ -32,7 +32,7 @@ pub(crate) fn punctual(words: &[&str]) -> Command {
     command
 }
 
-/// Where nobody else listens while this process lives.
+/// Reserves a loopback address and port until the test process exits.
 pub(crate) fn free_address() -> SocketAddr {
     Box::leak(Box::new(port::Port::reserve().expect("a port"))).address
 }

@@ -1,7 +1,7 @@
-//! Rust code that was written against a release still compiles.
+//! Checks that Rust code written against an earlier release still compiles.
 //!
-//! The included code uses every public item of `punctual::{client, worker, wire}` with its released type, and contains that
-//! release's examples. Compiling it is the check. See `tests/compatibility/record_rust.py`.
+//! The included code uses every public item of `punctual::{client, worker, wire}` with its released type, and contains
+//! that release's examples. Compiling it is the check. See `tests/compatibility/record_rust.py`.
 
 #![allow(
     warnings,

@@ -1,4 +1,4 @@
-//! What operators do to running nodes: reloading secrets, and replacing a node that lost its disk.
+//! Tests operator tasks on running nodes: reloading secrets, and replacing a node that lost its disk.
 
 #![allow(
     clippy::expect_used,
@@ -28,7 +28,7 @@ struct Node {
 }
 
 impl Node {
-    /// Node 1 founds a cluster alone; the others wait to be added.
+    /// Starts a node. Node 1 forms a one-node cluster, and the others wait to be added.
     fn start(id: u64, protection: &str, secret: char) -> Self {
         let (dir, listen, peer) = (tempfile::tempdir(), free_address(), free_address());
         let config = format!(
@@ -80,7 +80,7 @@ impl Node {
         });
     }
 
-    /// Standard output on success, else standard error.
+    /// Runs a CLI command against this node. Returns stdout on success, and stderr on failure.
     fn run(&self, line: &str) -> Result<String, String> {
         let words: Vec<_> = line.split(' ').chain(["--server", &self.api]).collect();
         let output = punctual(&words).stdout(Stdio::piped()).output();

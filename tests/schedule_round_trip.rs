@@ -1,4 +1,5 @@
-//! A schedule that is read and written back with the Rust client keeps its fields, with today's types and with released ones.
+//! Tests that reading a schedule and writing it back with the Rust client keeps its fields, with both current and
+//! released types.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -86,7 +87,7 @@ async fn writing_back_keeps_every_field_and_writing_without_a_revision_replaces(
     client.put_schedule(NAME, &body, ANY, false).await.unwrap();
     assert_edited(client, false, "no revision").await;
 
-    // These can express `each`, so leaving it out removes it.
+    // `FullSchedule` and raw JSON can express `each`, so omitting the field removes it.
     let body = wire::FullSchedule::new(reset(client).await, wire::ScheduleAdded::default());
     client.put_schedule(NAME, &body, ANY, false).await.unwrap();
     assert_edited(client, false, "FullSchedule").await;

@@ -1,4 +1,4 @@
-//! Scheduled backups of a real node, whose manual clock the tests move.
+//! Tests scheduled backups on a real node with a manual clock.
 
 #![allow(
     clippy::expect_used,
@@ -39,7 +39,7 @@ impl Node {
         }
     }
 
-    /// Standard output and standard error.
+    /// Runs a CLI command, and returns its stdout followed by its stderr.
     fn run(&self, line: &str) -> String {
         let mut command = punctual(&line.split(' ').collect::<Vec<_>>());
         command.env("PUNCTUAL_SERVER", format!("http://{}", self.address));
@@ -83,7 +83,7 @@ impl Node {
         }
     }
 
-    /// Waits until the last good backup is another than `before`, and returns its name.
+    /// Waits for a successful backup other than `before`, and returns its name.
     fn next_backup(&self, before: &str) -> String {
         let name =
             |status: &str| Some(status.split_once(" ago (")?.1.split_once(',')?.0.to_owned());

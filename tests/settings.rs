@@ -1,4 +1,4 @@
-//! Changing settings and running schedules from the command line, against a real node with tokens.
+//! Tests changing settings and triggering schedules from the command line, against a real node that requires tokens.
 
 #![allow(
     clippy::expect_used,
@@ -53,7 +53,7 @@ impl Node {
         command
     }
 
-    /// The exit code, and standard output followed by standard error.
+    /// Runs a CLI command. Returns its exit code, and its stdout followed by its stderr.
     fn run(&self, line: &str) -> (Option<i32>, String) {
         let output = self.command(line).stdout(Stdio::piped()).output();
         let output = output.expect("the binary starts");
@@ -171,7 +171,7 @@ fn a_token_with_one_tenant_selects_it_and_cannot_rewrite_a_shared_queue() {
     node.token = created["secret"].as_str().expect("a secret").to_owned();
     assert!(node.ok("schedule list").contains("invoices"));
     assert_eq!(node.run("schedule list --tenant default").0, Some(3));
-    // This token sees only its own name in allowed_tenants, so writing the queue back would drop the others.
+    // This token sees only its own tenant in `allowed_tenants`, so writing the queue back would drop the others.
     assert_ne!(node.run("queue set pay --max-leased 1").0, Some(0));
 }
 

@@ -1,7 +1,5 @@
-//! The layer test and the style rules that a compiler does not know.
-//!
-//! Purpose: fail when a module imports what it may not, when a file or function outgrows its bound, when a module has no
-//! docs, or when a name that says nothing creeps in. It reads source text; it knows no types.
+//! Checks the layering and style rules that the compiler cannot enforce: allowed imports, file and function lengths,
+//! module docs, and descriptive names. The checks read source text, without type information.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -9,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The rooms of crates that hold several, lowest first: a room uses only what stands above it here, so there is no circle.
-/// Between crates cargo checks this. Exact in both directions: an allowance that nothing uses fails too.
+/// The modules that each module may import within its crate. Cargo checks dependencies between crates.
+///
+/// A module may import only modules listed before it, which prevents cycles. An allowed import that is unused also
+/// fails the test.
 const ROOMS: &[(&str, &[&str])] = &[
     ("src/base/time", &[]),
     ("src/base/http_job", &["src/base/time"]),
@@ -29,7 +29,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The rule is that a file has one job. A file longer than this has probably gained a second one.
+/// Maximum number of lines in a file. A longer file probably has more than one responsibility.
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 const EMPTY_NAMES: &[&str] = &[
@@ -99,14 +99,14 @@ fn is_test_file(path: &str) -> bool {
         })
 }
 
-/// Product code of a file: up to its test module.
+/// Returns a file's text without its test module.
 fn product(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod tests {")
         .next()
         .unwrap_or(text)
 }
 
-/// The room of a file: `src/base/time` for `src/base/time/instant.rs`.
+/// The listed module that a file belongs to, such as `src/base/time` for `src/base/time/instant.rs`.
 fn room_of(path: &str) -> Option<&'static str> {
     let room = |name: &str| {
         path.strip_prefix(name)
@@ -128,7 +128,7 @@ fn uses(text: &str, prefix: &str) -> BTreeSet<String> {
     found
 }
 
-/// Every use of one room by another, with a file in which it stands.
+/// Every import of one listed module by another, with a file that contains the import.
 fn arrows() -> BTreeMap<(&'static str, String), String> {
     let mut found = BTreeMap::new();
     for (path, text) in sources() {
@@ -205,7 +205,7 @@ fn crates_name_no_layer_that_they_do_not_use() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// The layers' names and manifests.
+/// The name and `Cargo.toml` text of each crate in `src/`.
 fn manifests() -> Vec<(String, String)> {
     let folders = fs::read_dir(root().join("src")).expect("the sources");
     let found: Vec<_> = folders
@@ -269,7 +269,7 @@ fn validation_does_not_depend_on_the_server() {
     }
 }
 
-/// It decides from its arguments alone, though the crate around it has a store.
+/// The `desired` module must compute its results from its arguments alone, although its crate has access to the store.
 #[test]
 fn desired_state_is_judged_with_nothing_but_the_model() {
     let is_pure = |path: &str| path.starts_with("src/state/desired") && !is_test_file(path);
@@ -379,7 +379,8 @@ fn files_are_short_documented_and_named() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Functions as rustfmt lays them out: from the line with `fn` to the closing brace at the same indentation.
+/// Reports functions that are too long. A function extends from its `fn` line to the closing brace with the same
+/// indentation.
 fn long_functions(path: &str, text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
@@ -500,7 +501,7 @@ fn every_promise_and_every_fault_of_others_has_a_test_that_exists() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// `scripts/check-metrics` asks real ones, where Prometheus is installed.
+/// Compares metric names with the docs. If Prometheus is installed, `scripts/check-metrics` also checks real nodes.
 #[test]
 fn alerts_and_the_board_name_metrics_that_exist() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);

@@ -1,5 +1,5 @@
-//! `punctual worker test`: the workers of this repository pass every case, and one that does nothing passes none. The Rust
-//! library also passes the suite that all client libraries share.
+//! Tests the conformance suite `punctual worker test`: this repository's workers pass every case, and a program that
+//! does nothing passes none. The Rust library also passes the suite that all client libraries share.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
@@ -10,7 +10,7 @@ mod library;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_punctual");
 
-/// Does what the payload says: works for `work_ms`, and fails if `fail` is true.
+/// A job script that sleeps for the payload's `work_ms`, and then fails if the payload's `fail` is true.
 const COMMAND: &str = r#"
 read -r payload
 ms=${payload#*\"work_ms\":}
@@ -18,7 +18,7 @@ sleep "${ms%%[!0-9]*}e-3"
 case $payload in *'"fail":true'*) exit 1 ;; esac
 "#;
 
-/// Exit code, and the verdict of each case.
+/// Runs the conformance suite on `command`. Returns the exit code and each case's result.
 fn tested(options: &[&str], command: &[&str]) -> (Option<i32>, Vec<serde_json::Value>) {
     let words = [&["worker", "test", "-o", "json"], options, &["--"], command].concat();
     let run = Command::new(BINARY)
@@ -58,7 +58,7 @@ fn the_worker_of_this_repository_passes_every_case() {
     );
 }
 
-/// It starts itself again as the library's program, which saves linking another binary.
+/// The test binary re-executes itself as the worker under test, which saves linking another binary.
 #[test]
 #[allow(
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-//! The console's pages for chains, batches and hosts, used with a tenant-bound token.
+//! Tests the console's pages for chains, batches and hosts, using a token that is limited to one tenant.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The console with several tenants: tenant-bound tokens, searching across tenants, filters and the schedule form.
+//! Tests the console with several tenants: single-tenant tokens, searching across tenants, filters and the schedule
+//! form.
 
 use serde_json::{Value, json};
 
@@ -64,7 +65,7 @@ impl Teams {
         created["secret"].as_str().expect("a secret").to_owned()
     }
 
-    /// A browser that is signed in with such a token.
+    /// Returns a browser signed in with a new token for the tenant `billing`.
     pub(super) fn member(&self, name: &str, roles: &[&str]) -> Browser {
         let mut browser = Browser::at(&self.admin.listen);
         browser.sign_in(&self.team_token(name, roles));
@@ -296,7 +297,7 @@ fn a_selection_across_tenants_does_only_the_steps_that_were_confirmed() {
         &["a duplicate", "Run again"],
         &[],
     );
-    // It finished after the plan to start it was shown.
+    // Starting the execution fails, because it finished after the confirmation page was shown.
     assert!(confirm("start/billing/run-a").contains("succeeded for 0 of 1"));
     // A second click creates no second execution.
     for _ in 0..2 {

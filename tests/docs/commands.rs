@@ -4,7 +4,7 @@
 //! - A `python` block that starts with `# NAME.py` is saved under that name.
 //! - The lines of a `text` block must appear in the output, up to a `…`.
 //!
-//! `jepsen/tests/operations.rs` runs the three-node tutorial.
+//! `jepsen/tests/cluster_tutorial.rs` runs the three-node tutorial.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -64,7 +64,7 @@ fn checkout(dir: &Path, port: &Port) {
              exec '{binary}' --timeout 60s \"$@\""
         ),
     );
-    // These two build Punctual and run this test, so here they only have to exist.
+    // These scripts would build Punctual and rerun this test, so their stubs only check that they exist.
     for name in ["scripts/demo", "scripts/test"] {
         let real = root().join(name);
         executable(&dir.join(name), &format!("test -x '{}'", real.display()));
@@ -72,7 +72,7 @@ fn checkout(dir: &Path, port: &Port) {
     symlink(root().join("clients"), dir.join("clients")).expect("a link");
 }
 
-/// Runs a page and returns its output.
+/// Runs the commands on a documentation page, and returns their output.
 fn run(path: &str) -> String {
     let page = read(path);
     let (dir, port) = (

@@ -82,7 +82,7 @@ fn links(page: &str) -> Vec<String> {
     found
 }
 
-/// The pages of the manual that a text names, as errors, help texts and alerts do.
+/// Finds the paths of manual pages in `text`, such as those in errors, help texts and alerts.
 fn mentions(text: &str) -> Vec<&str> {
     let is_path = |c: char| c.is_ascii_alphanumeric() || "/-_.#".contains(c);
     let words = text.split(|c| !is_path(c));

@@ -1,4 +1,5 @@
-//! The Rust library's test program: the worker for `punctual worker test`, and the driver for `clients/tests/test_rules.py`.
+//! Implements the Rust library's test program: the worker for `punctual worker test`, and the driver for
+//! `clients/tests/test_rules.py`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -32,7 +33,7 @@ struct Job {
     give_back: bool,
 }
 
-/// Blocked handlers do the most harm on a runtime with one thread.
+/// Runs on a single-threaded runtime, which is the worst case for handlers that block.
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn main() {
     let command =
@@ -91,7 +92,7 @@ pub(super) async fn main() {
     }
 }
 
-/// The test harness may have begun a line.
+/// Prints JSON on a new line, because the test harness may have left a line unfinished.
 #[allow(clippy::print_stdout, reason = "the suite reads it")]
 fn say(line: &Value) {
     println!("\n{line}");
